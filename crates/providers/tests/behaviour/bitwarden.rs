@@ -68,10 +68,17 @@ async fn names_resolve_in_the_project_and_ids_anywhere() {
 }
 
 #[tokio::test]
-async fn find_returns_everything_by_id_or_fails() {
+async fn find_returns_the_matching_names_by_id_or_fails() {
     let (Sidecar { world, server }, clients) = start().await;
     let [one, two] = ["1", "2"].map(|name| server.mock().set(name, name));
-    let find = Find { name: Some("ignored".to_owned()), ..Find::default() };
+    server.mock().set("other", "other");
+    let find = Find { name: Some("^[12]$".to_owned()), ..Find::default() };
+    let by_path = Find { path: Some("team".to_owned()), ..find.clone() };
+    let by_tags = Find { tags: [("team".to_owned(), "a".to_owned())].into(), ..Find::default() };
+    for unsupported in [by_path, by_tags] {
+        let error = clients.reader.get_all_secrets(&unsupported).await.unwrap_err();
+        assert!(error.message.contains("find.name"), "{error}");
+    }
     assert_eq!(shown(&clients.reader.get_all_secrets(&find).await.unwrap()), json!({one: "1", two: "2"}));
     for position in 0..3 {
         world.network.inject(position..position + 1, Ok(Response::new(200, "{}")));

@@ -143,3 +143,13 @@ async fn dependabot_has_secrets_of_its_own() {
         }
     }
 }
+
+#[tokio::test]
+async fn public_repositories_get_a_new_organization_secret_only_on_request() {
+    for (visibility, expected) in [("", "private"), ("all", "all")] {
+        let github = Installation::new("organization");
+        let clients = github.open_with("orgSecretVisibility", visibility.into()).await;
+        push(&clients, &push_ref("key", ""), b"new").await.unwrap();
+        assert_eq!(github.server.mock().secrets[&github.entry("key")]["visibility"], expected);
+    }
+}

@@ -61,14 +61,21 @@ async fn passes_the_suite() {
 }
 
 #[tokio::test]
-async fn an_exact_name_wins_over_an_earlier_partial_match() {
+async fn a_name_matches_whole_or_up_to_its_first_dot() {
     let api = Api::default();
     api.seed("prod/backup-db", b"partial");
     api.seed("prod/db", b"exact");
+    for name in ["db.old", "example.com", "twin.one", "twin.two"] {
+        api.seed(&format!("prod/{name}"), name.as_bytes());
+    }
     let clients = api.world.open("passworddepot", &api.spec()).await.unwrap();
     assert_eq!(read(&clients, "prod.db", "pass").await.unwrap(), "exact");
-    assert_eq!(read(&clients, "pro.backup", "pass").await.unwrap(), "partial");
-    for (key, property) in [("prod.", "pass"), ("prod.db", ""), ("prod.db", "date")] {
+    assert_eq!(read(&clients, "prod.example", "pass").await.unwrap(), "example.com");
+    for partial in ["pro.db", "prod.backup"] {
+        let error = read(&clients, partial, "pass").await.unwrap_err();
+        assert!(error.message.contains("not found among the entries"), "{error}");
+    }
+    for (key, property) in [("prod.", "pass"), ("prod.twin", "pass"), ("prod.db", ""), ("prod.db", "date")] {
         assert!(
             matches!(
                 read(&clients, key, property).await,

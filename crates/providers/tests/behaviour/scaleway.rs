@@ -130,3 +130,21 @@ async fn a_property_is_merged_and_removed_alone() {
         assert_eq!(entry.writer.lacks_value(&entry.destination).await, Ok(key == "name:plain"));
     }
 }
+
+#[tokio::test]
+async fn a_name_that_two_folders_have_is_neither_read_nor_written() {
+    let project = project();
+    for folder in ["/production", "/staging"] {
+        project.server.mock().put(folder, "db", folder.as_bytes());
+    }
+    let clients = project.world.open("scaleway", &project.spec()).await.unwrap();
+    let find = Find { name: Some("db".to_owned()), ..Find::default() };
+    for result in [
+        read(&clients, "name:db", "").await.map(drop),
+        push(&clients, &push_ref("name:db", ""), b"new").await,
+        clients.reader.get_all_secrets(&find).await.map(drop),
+    ] {
+        assert!(result.unwrap_err().message.contains("several folders"));
+    }
+    assert_eq!(read(&clients, "path:/production/db", "").await.unwrap(), "/production");
+}

@@ -100,7 +100,7 @@ async fn keys_are_ids_paths_or_names_on_any_page() {
     }
     api.server.mock().add(1, "99", [b"text", b"word", b"\xff"]);
     let clients = api.open().await;
-    for (key, expected) in [("a b", "1"), ("2", "2"), ("/3/a b", "3"), ("folderId:31/a b", "31")] {
+    for (key, expected) in [("2", "2"), ("/3/a b", "3"), ("folderId:31/a b", "31")] {
         assert_eq!(read(&clients, key, "n").await.unwrap(), expected, "{key}");
     }
     assert_eq!(read(&clients, "99", "none").await, Err(ProviderError::not_found()));
@@ -149,6 +149,8 @@ async fn ambiguous_names_and_unclear_responses_change_nothing() {
         api.server.mock().add(folder, "db", [b"kept", b"", b""]);
     }
     let (clients, remote) = (api.open().await, push_ref("db", ""));
+    let error = read(&clients, "db", "password").await.unwrap_err();
+    assert!(error.message.contains("multiple secrets"), "{error}");
     push(&clients, &remote, b"new").await.unwrap_err();
     clients.writer.as_ref().unwrap().delete(&remote).await.unwrap_err();
     for (key, status, body) in [

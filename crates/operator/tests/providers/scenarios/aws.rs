@@ -32,6 +32,10 @@ pub(crate) fn scenario() -> Scenario {
     operations(&mut scenario, "parameter", "1");
 
     scenario.differs("^coffer: request secretsmanager.TagResource", "a deletion records that it is a push's");
+    scenario.differs(
+        r#"state .*"(Secure)?String"|^coffer: request AmazonSSM.GetParameterHistory"#,
+        "Coffer encrypts a new parameter, and keeps its key in an update",
+    );
     scenario.differs_from_later_versions(
         "^eso: request secretsmanager.DeleteResourcePolicy",
         "a push keeps a resource policy that its entry has never stated",

@@ -28,7 +28,7 @@ pub(crate) fn scenario() -> Scenario {
     for (name, _) in documents() {
         scenario.extract(&name, json!({"key": name}));
     }
-    scenario.find("all", json!({"name": {"regexp": "ignored"}}));
+    scenario.find("all", json!({"name": {"regexp": "."}}));
 
     scenario.push("noted", "password", json!({"remoteKey": "noted"}))["data"][0]["metadata"] =
         json!({"note": "hello"});

@@ -46,6 +46,10 @@ pub(crate) fn scenario() -> Scenario {
         "^coffer: request GET api.github.com/orgs/acme/actions/secrets$",
         "Coffer checks access for a ClusterSecretStore too, and before it trusts a 404",
     );
+    scenario.differs(
+        "state organization/(CLUSTER|WHOLE)",
+        "Coffer keeps a new secret from the public repositories",
+    );
     scenario.differs_in_validation_reason();
     scenario
 }

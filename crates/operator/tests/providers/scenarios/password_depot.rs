@@ -18,7 +18,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     );
 
     scenario.get("one", json!({"key": "web", "property": "pass"}));
-    scenario.get("partial-names", json!({"key": "pro.data", "property": "login"}));
+    scenario.get("nested", json!({"key": "prod.database", "property": "login"}));
     scenario.get("fails-missing", json!({"key": "missing", "property": "pass"}));
     scenario.get("fails-property", json!({"key": "web"}));
     scenario.extract("entry", json!({"key": "prod.database"}));

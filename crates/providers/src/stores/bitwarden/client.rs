@@ -15,6 +15,7 @@ use crate::contract::{
     SecretsClient, Validation, config,
 };
 use crate::credentials::Trust;
+use crate::pattern::NamePattern;
 use crate::stores::cloud::{or, utf8};
 use crate::stores::location::{backend, fingerprint, retract_if_present};
 
@@ -177,12 +178,18 @@ impl SecretsClient for Client {
             .ok_or_else(|| config("error unmarshalling secret: not a YAML or JSON object"))
     }
 
-    /// As upstream, ignores the filters and names each value by its ID.
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
+    /// As upstream, names each value by its ID.
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if find.path.as_ref().is_some_and(|path| !path.is_empty()) || !find.tags.is_empty() {
+            return Err(config("Bitwarden has no paths or tags; select the secrets with find.name"));
+        }
+        let pattern = NamePattern::of(find).await?;
         let mut found = budget::Found::default();
         for entry in self.list().await? {
-            let value = self.get(&entry.id).await?.value;
-            found.insert(entry.id, value.into())?;
+            if pattern.matches(&entry.key).await? {
+                let value = self.get(&entry.id).await?.value;
+                found.insert(entry.id, value.into())?;
+            }
         }
         Ok(found.into_map())
     }

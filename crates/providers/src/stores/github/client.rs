@@ -135,7 +135,8 @@ impl SecretWriter for Client {
         if self.spec.repository.is_empty() {
             body["visibility"] = match (self.spec.org_secret_visibility.as_str(), existing) {
                 ("", Some(secret)) => secret.visibility.into(),
-                ("", None) => "all".into(),
+                // Upstream's `all` includes the public repositories.
+                ("", None) => "private".into(),
                 (configured, _) => configured.into(),
             };
             if body["visibility"] == "selected" {

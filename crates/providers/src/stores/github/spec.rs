@@ -39,7 +39,7 @@ pub struct Spec {
     #[serde(default)]
     pub(super) environment: String,
     /// Which repositories can use an organization secret. If unset, an existing secret keeps its
-    /// visibility and a new one gets `all`.
+    /// visibility and a new one gets `private`.
     #[serde(default)]
     #[schemars(extend("enum" = ["all", "private"]))]
     pub(super) org_secret_visibility: String,

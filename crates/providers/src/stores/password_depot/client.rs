@@ -85,12 +85,21 @@ impl Client {
         send_with_token(&self.session, || self.log_in(), send).await?.0.success()
     }
 
-    /// The fingerprint of the listed item called `name`, or else of the first whose name contains it.
+    /// The fingerprint of the listed item called `name`, or else of the only one that is called so up to its first dot.
+    /// A database is listed with its extension, and a dot in a key separates names.
     async fn locate(&self, request: Request, collection: &str, name: &str) -> Result<String> {
         let listing: Json = self.send("List", request).await?.json()?;
         let items = list(&listing, collection)?;
-        let contains = |item: &&Json| item["name"].as_str().is_some_and(|found| found.contains(name));
-        let item = items.iter().find(|item| item["name"] == name).or_else(|| items.iter().find(contains));
+        let has_stem = |item: &&Json| item["name"].as_str().and_then(|it| it.split('.').next()) == Some(name);
+        let item =
+            match (items.iter().find(|item| item["name"] == name), items.iter().filter(has_stem).count()) {
+                (None, 2..) => {
+                    return Err(config(format!(
+                        "several {collection} start with {name:?} and a dot; rename one"
+                    )));
+                }
+                (exact, _) => exact.or_else(|| items.iter().find(has_stem)),
+            };
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let missing = || {
             absent_if(

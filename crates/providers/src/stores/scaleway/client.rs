@@ -1,5 +1,7 @@
 //! Reading and pushing Scaleway secrets.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_types::SecretBytes;
@@ -50,6 +52,10 @@ impl<'a> Name<'a> {
     }
 }
 
+fn ambiguous(name: &str, remedy: &str) -> ProviderError {
+    config(format!("several folders have a secret named {name:?}; {remedy}"))
+}
+
 #[async_trait]
 impl SecretsClient for Api {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
@@ -95,10 +101,15 @@ impl SecretsClient for Api {
         let mut filters: Vec<_> = find.tags.keys().map(|tag| ("tags", tag.as_str())).collect();
         filters.extend(find.path.as_deref().map(|path| ("path", path)));
         let mut found = budget::Found::default();
+        let mut ids = BTreeMap::new();
         for Secret { id, name, .. } in self.list(&filters, PAGE_SIZE, |_| false).await? {
             if pattern.matches(&name).await?
                 && let Some(value) = self.access(&id, LATEST_ENABLED).await?
             {
+                // A secret that moves between two pages is listed twice.
+                if *ids.entry(name.clone()).or_insert_with(|| id.clone()) != id {
+                    return Err(ambiguous(&name, "set find.path"));
+                }
                 found.insert(name, value)?;
             }
         }
@@ -223,7 +234,13 @@ impl Api {
         let mut filters = vec![("name", name)];
         filters.extend(folder.map(|folder| ("path", folder)));
         let is_match = |secret: &Secret| secret.name == name;
-        Ok(self.list(&filters, 1, is_match).await?.into_iter().find(is_match))
+        // A name is unique only within its folder.
+        let listed = self.list(&filters, 1, |secret| folder.is_some() && is_match(secret)).await?;
+        let mut matches = listed.into_iter().filter(is_match);
+        match (matches.next(), matches.next()) {
+            (Some(_), Some(_)) => Err(ambiguous(name, "use path:/FOLDER/NAME")),
+            (only, _) => Ok(only),
+        }
     }
 
     async fn create(&self, name: &Name<'_>) -> Result<String> {

@@ -21,21 +21,9 @@ const PAGE_SIZE: usize = 30;
 const AMBIGUOUS: &str =
     "multiple secrets found with the same name; use an ID, a path or folderId:<id>/<name>";
 
-/// What to do when several secrets have a name.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Duplicates {
-    TakeFirst,
-    Reject,
-}
-
 impl Api {
     /// Finds a secret by path, ID or name, without its files. `folder` restricts a search by name.
-    pub(super) async fn locate(
-        &self,
-        key: &str,
-        folder: Option<u64>,
-        duplicates: Duplicates,
-    ) -> Result<Option<Json>> {
+    pub(super) async fn locate(&self, key: &str, folder: Option<u64>) -> Result<Option<Json>> {
         let (folder, name) = match folder_prefix(key) {
             Some((folder, name)) => (Some(folder), name),
             None if key.starts_with('/') => {
@@ -57,8 +45,8 @@ impl Api {
         };
         match self.search(name, folder).await?[..] {
             [] => Ok(None),
-            [_, _, ..] if duplicates == Duplicates::Reject => Err(config(AMBIGUOUS)),
-            [id, ..] => self.get(id, identity).await,
+            [_, _, ..] => Err(config(AMBIGUOUS)),
+            [id] => self.get(id, identity).await,
         }
     }
 
@@ -129,7 +117,7 @@ impl SecretsClient for Api {
         }
         // Not `NotFound`: upstream applies the deletion policy only to a missing property.
         let missing = || ProviderError::retryable(format!("secret {key:?} not found"));
-        let mut secret = self.locate(key, None, Duplicates::TakeFirst).await?.ok_or_else(missing)?;
+        let mut secret = self.locate(key, None).await?.ok_or_else(missing)?;
         let id = secret["ID"].clone();
         let items = secret["Items"].as_array_mut().filter(|items| !items.is_empty());
         for item in items.ok_or_else(|| config("secret contains no fields"))? {

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
 use super::api::Api;
-use super::reader::{Duplicates, folder_prefix};
+use super::reader::folder_prefix;
 use super::secret::{content, encode, is_named, member, normalize, text};
 use crate::client::{Method, Request, Response};
 use crate::contract::{
@@ -141,7 +141,7 @@ impl Api {
         let key = destination.remote.key.as_str();
         let metadata = destination.metadata_spec::<Metadata>()?;
         let (folder, name) = folder_prefix(key).unwrap_or((metadata.folder_id, key));
-        let secret = self.locate(key, (folder > 0).then_some(folder), Duplicates::Reject).await?;
+        let secret = self.locate(key, (folder > 0).then_some(folder)).await?;
         // Only a path finds the secret again after its folders are dropped from the name.
         let name = if key.starts_with('/') { name.rsplit('/').next().unwrap_or_default() } else { name };
         Ok(Target { secret, folder, name, metadata })

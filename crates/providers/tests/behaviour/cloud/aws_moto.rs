@@ -228,6 +228,8 @@ impl Aws {
     async fn pushed_parameters_follow_their_metadata(&self) {
         let clients = self.open("ParameterStore", json!({})).await;
         push_secret(&clients, "/app/full", &[("k", "<v>")], json!({"tags": {"old": "1"}})).await.unwrap();
+        let created = self.call("AmazonSSM.GetParameter", json!({"Name": "/app/full"}));
+        assert_eq!(created["Parameter"]["Type"], "SecureString");
         let second = json!({"tags": {"env": "prod"}, "encodeAsDecoded": true, "secretType": "SecureString"});
         push_secret(&clients, "/app/full", &[("k", "<v>")], second.clone()).await.unwrap();
         assert_eq!(read_metadata(&clients, "/app/full", "old").await.unwrap(), "1");
@@ -238,7 +240,7 @@ impl Aws {
             "SecureString"
         );
         assert_found(&clients, "/app/full", "/app").await;
-        for metadata in [json!({}), json!({"secretType": "SecureString"})] {
+        for metadata in [json!({"secretType": "String"}), json!({"secretType": "SecureString"})] {
             push_secret(&clients, "/app/same", &[("k", "v")], metadata).await.unwrap();
         }
         let hardened = json!({"secretType": "SecureString", "kmsKeyID": "alias/own"});

@@ -49,13 +49,18 @@ impl SecretWriter for ParameterStore {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let metadata: Metadata = push.metadata_spec()?;
+        let mut metadata: Metadata = push.metadata_spec()?;
         let wanted_tags = cloud::managed_tags(&metadata.tags)?;
         let value = value(push, &metadata)?;
         let name = self.names.of(&push.remote.key);
+        let current = self.get_parameter(&name, true).await?;
+        if current.is_none() && metadata.secret_type.is_empty() {
+            // Upstream's default would store it unencrypted.
+            "SecureString".clone_into(&mut metadata.secret_type);
+        }
         let mut input = put_input(&name, cloud::utf8(&value)?, &metadata);
 
-        let Some(current) = self.get_parameter(&name, true).await? else {
+        let Some(current) = current else {
             input["Tags"] = tags::encode(&wanted_tags);
             self.api.call("PutParameter", &input).await?;
             return Ok(());

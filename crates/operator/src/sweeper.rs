@@ -114,7 +114,7 @@ async fn sweep_copy(
     let target = ObjectKey::new(&copy.0.namespace, &note.subject);
     let all = Vec::from_iter(replaced::notes(shared, &target).into_iter().map(|(_, it)| it));
     let is_reserved = note.is_reserved(&all);
-    let gets_grace = is_reserved || note.was_held;
+    let gets_grace = note.gets_grace(&all);
 
     let mut is_kept = is_reserved && is_cached(shared, &target);
     let mut was_held = note.was_held;

@@ -31,7 +31,7 @@ pub(super) fn check<'a>(manifest: &'a Manifest<'a>, index: &Index<'a>, engine: &
     }
 
     let sources = spec["dataFrom"].as_array().into_iter().flatten().map(|it| &it["sourceRef"]);
-    let template = eso::decode::<Template>(&spec["target"]["template"]);
+    let template = eso::decode::<Template>(spec.get("template").unwrap_or(&spec["target"]["template"]));
     let has_password = sources.chain([&spec["selector"]]).any(|it| is_password(&it["generatorRef"], index))
         || template.is_ok_and(|it| calls_random_function(&it, Some(engine)));
 

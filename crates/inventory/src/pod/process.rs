@@ -30,7 +30,7 @@ impl Pod {
             return None;
         }
 
-        // The host's clock may be ahead, and the Lease may have been created late. The earlier time is the safe one.
+        // Both times are by the server's clock. A Lease is created late after an outage, or again after its deletion.
         let started = [&metadata.creation_timestamp, &lease.spec["acquireTime"]]
             .into_iter()
             .filter_map(second)

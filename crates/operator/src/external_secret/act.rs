@@ -50,6 +50,7 @@ impl Controller {
             let result = match action {
                 // Back up the values that are about to be lost, and name their keys in an event.
                 Action::Copy { subject, keys, data, origin, cause } => {
+                    let is_renewed = matches!(cause, Cause::Renewed);
                     let (keys, name) = (named(&keys), &subject.name);
                     let loss = format!("a sync drops or replaces {keys} in {name}");
                     let (severity, reason, what) = match cause {
@@ -69,7 +70,7 @@ impl Controller {
                             (Severity::Normal, "ValuesCopied", what)
                         }
                     };
-                    let note = note(object, origin);
+                    let note = Note { is_renewed, ..note(object, origin) };
                     self.keep_copy(object, (&subject, &data, note), (severity, reason, &what))
                         .await
                         .map_err(End::from)

@@ -223,7 +223,9 @@ fn copy(observed: &Observed<'_>, product: &Product, secret: &Secret, loss: &Loss
     let (adopted, vanished) = (loss.adopted(), loss.vanished());
     let origin = if adopted.is_empty() { origin } else { origin.with(Origin::ADOPTED) };
     let is_renewed = matches!(product.trigger, Some(Trigger::Due | Trigger::Requested))
-        && product.generation.as_ref().is_some_and(|it| it.interval.is_some());
+        && product.generation.as_ref().is_some_and(|it| {
+            it.interval.is_some() && displaced.iter().all(|key| it.password_keys().any(|own| own == key))
+        });
 
     let (keys, cause) = match displaced {
         keys if keys.is_empty() => (adopted, Cause::Adopted),

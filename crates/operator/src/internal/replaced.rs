@@ -60,7 +60,12 @@ async fn write(
 
     let until = view.clock.now().as_second();
     let note = match latest {
-        Some(same) if is_same => Note { origin: same.origin.with(note.origin), until, ..same },
+        Some(same) if is_same => Note {
+            origin: same.origin.with(note.origin),
+            is_renewed: same.is_renewed && note.is_renewed,
+            until,
+            ..same
+        },
         latest => {
             let previous =
                 notes(view, subject).into_iter().map(|(_, it)| it).chain(latest).max_by_key(|it| it.number);

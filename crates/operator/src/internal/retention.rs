@@ -6,7 +6,8 @@
 //! | one of the latest four sets of values | while the target exists, unless four later ones follow |
 //! | values that a running container has started with | while that container runs |
 //!
-//! It then lasts seven more days. One that later copies push out, and that no container has had since, goes at once.
+//! It then lasts seven more days, with two exceptions that bound the number of copies: a renewed password goes as soon
+//! as four later ones exist, and any other copy as soon as 24 do. The two kinds do not push each other out.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -15,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 /// How many of the latest copies stay.
 const LATEST: usize = 4;
-/// How many of the latest copies stay while the operator cannot list pods.
-const LATEST_UNCHECKED: usize = 24;
+/// How many of the latest copies get their seven days, or stay while the operator cannot list pods.
+const RECENT: usize = 24;
 
 /// Where the values that a write displaces have come from. Both are false for those of a store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,8 @@ pub(crate) struct Note {
     /// Its position among the copies of that subject. A later one has a higher number.
     pub(crate) number: u64,
     pub(crate) origin: Origin,
+    /// Whether the only displaced values are passwords with an interval, which were due or requested.
+    pub(crate) is_renewed: bool,
     /// The name of the object that has displaced the values.
     pub(crate) writer: String,
     /// The UID of that object, or "" if the values are those of its predecessor.
@@ -69,9 +72,14 @@ impl Note {
             || self.is_first(all, |it| it.origin.is_generated)
     }
 
+    /// Whether the copy lasts seven days beyond the last reason to keep it.
+    pub(crate) fn gets_grace(&self, all: &[Self]) -> bool {
+        self.is_reserved(all) || self.was_held || !self.is_renewed && self.later(all) < RECENT
+    }
+
     /// Whether the copy stays while its target exists and the containers cannot be listed.
     pub(crate) fn is_presumed_held(&self, all: &[Self]) -> bool {
-        self.was_held || self.later(all) < LATEST_UNCHECKED
+        self.was_held || self.later(all) < RECENT
     }
 
     /// The Unix times in which the target has had the values, as far as no earlier copy has them.
@@ -79,9 +87,10 @@ impl Note {
         self.since.unwrap_or(i64::MIN)..=self.until
     }
 
-    /// The number of later copies. One that is being moved to another name counts once.
+    /// The number of later copies of its kind. One that is being moved to another name counts once.
     fn later(&self, all: &[Self]) -> usize {
-        BTreeSet::from_iter(all.iter().map(|it| it.number).filter(|it| self.number < *it)).len()
+        let alike = all.iter().filter(|it| it.is_renewed == self.is_renewed);
+        BTreeSet::from_iter(alike.map(|it| it.number).filter(|it| self.number < *it)).len()
     }
 
     /// Whether this is its writer's first copy that `counts`, or the first since that writer was last created. A new
@@ -128,6 +137,6 @@ mod tests {
     #[test]
     fn without_the_list_of_pods_more_copies_stay_but_not_all() {
         let all = notes(&"g".repeat(40), &"1".repeat(40));
-        assert_eq!(all.iter().filter(|it| it.is_presumed_held(&all)).count(), LATEST_UNCHECKED);
+        assert_eq!(all.iter().filter(|it| it.is_presumed_held(&all)).count(), RECENT);
     }
 }

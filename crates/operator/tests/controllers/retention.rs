@@ -181,6 +181,26 @@ async fn a_key_that_a_sync_removes_is_copied_unless_its_value_stays() {
 }
 
 #[tokio::test]
+async fn hourly_passwords_do_not_push_out_a_removed_key() {
+    let world = fixture();
+    world.remote.set("db", r#"{"user": "app", "token": "precious"}"#);
+    let mut object = rotating(json!({}));
+    object["spec"]["secretStoreRef"] = json!({"name": "s"});
+    object["spec"]["dataFrom"].as_array_mut().unwrap().push(json!({"extract": {"key": "db"}}));
+    let operator = world.start("operator", |_| {}).await;
+    apply(&world, "es", &object).await;
+
+    // The copy of the first password has the token too.
+    world.pass(seconds(2 * HOUR)).await;
+    world.remote.set("db", r#"{"user": "app", "token": "later"}"#);
+    world.pass(seconds(2 * HOUR)).await;
+    world.remote.set("db", r#"{"user": "app"}"#);
+    world.pass(seconds(2 * DAY)).await;
+    assert!(copied(&world).contains("later") && !world.secret("es").unwrap().contains_key("token"));
+    operator.end().await;
+}
+
+#[tokio::test]
 async fn an_entry_that_an_edit_removes_is_copied() {
     let world = fixture();
     world.remote.set("other", "w");

@@ -68,7 +68,9 @@ async fn a_request_or_the_deletion_of_the_target_replaces_a_value() {
             }
             world.pass(seconds(5)).await;
             assert_eq!(value(&world, "t") != before, replaces, "{annotations} {object}");
-            let is_copied = world.secret("t.replaced").is_some_and(|it| it.values().any(|it| *it == before));
+            let is_copied = world
+                .secret("t.replaced")
+                .is_some_and(|it| it.values().any(|it| *it == before || encode(it) == before));
             assert_eq!(is_copied, replaces);
         }
         operator.end().await;

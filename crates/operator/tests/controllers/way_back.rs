@@ -76,16 +76,18 @@ async fn later_copies_are_bounded_and_do_not_push_out_the_original() {
     let operator = world.start("operator", |_| {}).await;
     apply(&world, "es", &reading(json!({}))).await;
 
-    for round in 1..=9 {
+    for round in 1..=40 {
         world.api.edit(SECRETS, "ns", "es", |it| it["data"]["k"] = encode(&round.to_string()).into());
         world.pass(seconds(60)).await;
     }
 
-    assert_eq!(outcome(&world, "es"), [SYNCED, "k=v", "k=9"]);
+    assert_eq!(outcome(&world, "es"), [SYNCED, "k=v", "k=40"]);
     assert_eq!(
         (contents(world.secret("es.replaced.1")).as_str(), world.api.count(SECRETS, "ns")),
-        ("k=by hand", 6)
+        ("k=by hand", 1 + 1 + 24)
     );
+    world.pass(seconds(7 * 24 * 3600)).await;
+    assert_eq!(world.api.count(SECRETS, "ns"), 1 + 1 + 4);
     operator.end().await;
 }
 

@@ -8,7 +8,7 @@ use coffer_inventory::pod::process::expiry;
 use coffer_model::annotations::process::{HOLDS, Held};
 use coffer_runtime::api::{Api, ApiError, LEASES, ObjectKey, Preconditions};
 use coffer_types::terminal::printable;
-use coffer_types::time::{Clock, Timestamp, rfc3339_micro};
+use coffer_types::time::{Clock, SignedDuration, Timestamp, rfc3339_micro};
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::sync::watch;
@@ -45,6 +45,8 @@ struct Writer {
     announcer: Announcer,
     key: ObjectKey,
     since: Timestamp,
+    /// How far the server's clock is ahead of this host's. The Lease's times are compared with the server's.
+    skew: SignedDuration,
 }
 
 impl Announcer {
@@ -53,7 +55,7 @@ impl Announcer {
     pub(super) async fn acquire(&self, held: Vec<Held>) -> Option<Lease> {
         let since = self.clock.now();
         let key = ObjectKey::new(&self.namespace, name(&self.host, std::process::id(), since));
-        let writer = Writer { announcer: self.clone(), key, since };
+        let mut writer = Writer { announcer: self.clone(), key, since, skew: SignedDuration::ZERO };
 
         let written = self.in_time(writer.create(&held)).await;
         if let Err(error) = &written {
@@ -68,12 +70,11 @@ impl Announcer {
     }
 
     /// Deletes the Leases that killed commands have left in the namespace, if this user may.
-    async fn delete_expired(&self) -> Result<(), ApiError> {
+    async fn delete_expired(&self, now: Timestamp) -> Result<(), ApiError> {
         let path = format!("{}?labelSelector={HOLDS}", LEASES.path(&self.namespace, "", ""));
         let mut expired = Vec::new();
-        let now = self.clock.now().as_second();
         let mut visit = |lease: Object| {
-            if expiry(&lease).is_some_and(|end| end < now) {
+            if expiry(&lease).is_some_and(|end| end < now.as_second()) {
                 expired.push(lease.metadata);
             }
         };
@@ -117,9 +118,9 @@ impl Lease {
 }
 
 impl Writer {
-    async fn renew(self, mut updates: watch::Receiver<Vec<Held>>, mut is_written: bool) {
-        let announcer = &self.announcer;
-        drop(announcer.in_time(announcer.delete_expired()).await);
+    async fn renew(mut self, mut updates: watch::Receiver<Vec<Held>>, mut is_written: bool) {
+        let announcer = self.announcer.clone();
+        drop(announcer.in_time(announcer.delete_expired(self.on_server(announcer.clock.now()))).await);
         loop {
             tokio::select! {
                 Ok(()) = updates.changed() => {}
@@ -134,15 +135,33 @@ impl Writer {
         }
     }
 
-    async fn write(&self, held: &[Held]) -> Result<IgnoredAny, ApiError> {
-        match self.announcer.api.merge_patch(&LEASES, &self.key, "", &self.manifest(held), MANAGER).await {
+    async fn write(&mut self, held: &[Held]) -> Result<(), ApiError> {
+        match self.patch(held).await {
             Err(error) if error.is_not_found() => self.create(held).await,
             result => result,
         }
     }
 
-    async fn create(&self, held: &[Held]) -> Result<IgnoredAny, ApiError> {
-        self.announcer.api.create(&LEASES, &self.key, "", &self.manifest(held), MANAGER).await
+    async fn patch(&self, held: &[Held]) -> Result<(), ApiError> {
+        self.announcer
+            .api
+            .merge_patch::<IgnoredAny>(&LEASES, &self.key, "", &self.manifest(held), MANAGER)
+            .await
+            .map(drop)
+    }
+
+    /// Creates the Lease, and corrects its times if its creation shows that the clocks differ.
+    async fn create(&mut self, held: &[Held]) -> Result<(), ApiError> {
+        let Announcer { api, clock, .. } = &self.announcer;
+        let sent = clock.now();
+        let lease: coffer_model::Object =
+            api.create(&LEASES, &self.key, "", &self.manifest(held), MANAGER).await?;
+        let skew = lease.metadata.creation_timestamp.map_or(self.skew, |it| skew(sent, it.0, clock.now()));
+        if std::mem::replace(&mut self.skew, skew) == skew { Ok(()) } else { self.patch(held).await }
+    }
+
+    fn on_server(&self, time: Timestamp) -> Timestamp {
+        time.checked_add(self.skew).unwrap_or(time)
     }
 
     fn manifest(&self, held: &[Held]) -> serde_json::Value {
@@ -157,8 +176,8 @@ impl Writer {
             "spec": {
                 "holderIdentity": format!("{}, process {}", self.announcer.host, std::process::id()),
                 "leaseDurationSeconds": DURATION.as_secs(),
-                "acquireTime": rfc3339_micro(self.since),
-                "renewTime": rfc3339_micro(self.announcer.clock.now()),
+                "acquireTime": rfc3339_micro(self.on_server(self.since)),
+                "renewTime": rfc3339_micro(self.on_server(self.announcer.clock.now())),
             },
         })
     }
@@ -174,6 +193,14 @@ impl Writer {
     }
 }
 
+/// How far a server's clock is at least ahead, if it has `stamped` a request with a whole second between the host's times
+/// `sent` and `received`. It is negative if that clock is behind.
+fn skew(sent: Timestamp, stamped: Timestamp, received: Timestamp) -> SignedDuration {
+    let ahead = (stamped.as_second() - received.as_second()).max(0);
+    let behind = (sent.as_second() - stamped.as_second()).max(0);
+    SignedDuration::from_secs(ahead - behind)
+}
+
 /// A name that shows where the command runs, and differs for each start.
 fn name(host: &str, process: u32, since: Timestamp) -> String {
     let letters = host.chars().take_while(|it| *it != '.').take(40);
@@ -181,4 +208,17 @@ fn name(host: &str, process: u32, since: Timestamp) -> String {
         letters.map(|it| if it.is_ascii_alphanumeric() { it.to_ascii_lowercase() } else { '-' }),
     );
     format!("coffer-run-{short}-{process}-{:.6}", coffer_model::hash::text_hash(&format!("{host} {since}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_time_outside_the_request_shows_another_clock() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        for (stamped, expected) in [(100, 0), (103, 0), (163, 60), (40, -60)] {
+            assert_eq!(skew(at(100), at(stamped), at(103)).as_secs(), expected);
+        }
+    }
 }

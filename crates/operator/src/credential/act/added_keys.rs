@@ -6,12 +6,10 @@ use coffer_runtime::api::ApiError;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
+use super::hand_made::SERVER;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
 use crate::generated::provenance;
-
-/// The generated values that say where a login is valid, and so apply to the hand-made one too.
-const SERVER: [&str; 3] = ["host", "port", "database"];
 
 impl Owner<'_> {
     /// If `companion` requests an undo to hand-made values, gives them the keys that only the current ones have, as far

@@ -25,7 +25,7 @@ use crate::credential::plan;
 use crate::internal::{self, replaced};
 
 /// The keys of a login that say where it is valid.
-const SERVER: [&str; 3] = ["host", "port", "database"];
+pub(super) const SERVER: [&str; 3] = ["host", "port", "database"];
 /// The keys that say whose it is.
 const ACCOUNT: [&str; 2] = ["username", "password"];
 /// The time between two logins if the operator's periodic checks are off.

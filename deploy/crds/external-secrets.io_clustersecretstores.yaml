@@ -2277,7 +2277,7 @@ spec:
                       orgSecretVisibility:
                         description: Which repositories can use an organization secret.
                           If unset, an existing secret keeps its visibility and a
-                          new one gets `all`.
+                          new one gets `private`.
                         enum:
                         - all
                         - private

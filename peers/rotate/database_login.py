@@ -94,7 +94,7 @@ def running_pod(api: str, server: Server) -> None:
         for _ in range(3):
             team.refresh()
             logins.append(team.next_login(logins[-1]))
-        until("the hold", lambda: "pod web has started with" in str(team.states()))
+        until("the hold", lambda: "pod web may have started with" in str(team.states()))
         assert server.accepts(logins[0])
 
         team.send("DELETE", "Pod", "web")

@@ -1,4 +1,4 @@
-//! Reports the replaced credentials that stay valid because something still holds them.
+//! Reports the replaced credentials that stay valid because a running process may hold them.
 
 use coffer_model::Object;
 use coffer_model::annotations::credentials;

@@ -130,6 +130,12 @@ pub async fn is_isolated(api: &Api, namespace: &str, clock: &dyn Clock) -> Resul
     Ok(serving.any(|it| !it.trusted.as_deref().is_none_or(is_in)))
 }
 
+/// Whether an operator runs, but none rotates in `namespace`. An emergency then revokes, and restarts nothing.
+pub async fn only_revokes(api: &Api, namespace: &str, clock: &dyn Clock) -> Result<bool, ApiError> {
+    let watches = |scope: &Scope| scope.only_namespace.as_ref().is_none_or(|it| it == namespace);
+    Ok(live_scopes(api, clock).await?.iter().any(watches) && !is_served(api, namespace, clock).await?)
+}
+
 /// Whether a running operator carries out the rotations of `namespace`.
 pub async fn is_served(api: &Api, namespace: &str, clock: &dyn Clock) -> Result<bool, ApiError> {
     let scopes = live_scopes(api, clock).await?;

@@ -80,13 +80,13 @@ impl FailedRevocation {
     }
 }
 
-/// The reason of a GeneratorState's condition while something holds its credential.
-pub const IN_USE: &str = "InUse";
+/// The reason of a GeneratorState's condition while only running processes hold its credential.
+pub const HELD: &str = "HeldByProcess";
 
-/// What holds the replaced credential of a GeneratorState and how to end that, if its condition says so.
+/// Which process holds the credential of a GeneratorState and how to end that, if its condition says so.
 pub fn hold(state: &Object) -> Option<String> {
     let status: StateStatus = eso::decode_partly(&state.status);
-    status.conditions.into_iter().find(|it| it.reason == IN_USE).map(|it| it.message)
+    status.conditions.into_iter().find(|it| it.reason == HELD).map(|it| it.message)
 }
 
 /// Whether a GeneratorState was copied or restored from a backup, which gave it another UID. Such a state revokes

@@ -66,18 +66,25 @@ impl Processes {
 
 /// The reads of the Secret `name` by the containers of `pod`.
 fn reads(pod: &Pod, name: &str) -> Vec<Process> {
-    let kind = if pod.workload.kind == "Lease" { "the command of Lease" } else { "pod" };
+    let kind = if pod.is_process() { "the command of Lease" } else { "pod" };
     let mut reads = Vec::new();
     for usage in pod.uses_of(InputKind::Secret, name) {
         let margin = if usage.kind == UseKind::Environment { START_MARGIN } else { FILE_MARGIN };
         reads.extend(starts(pod, usage).into_iter().map(|start| Process {
             pod: format!("{kind} {}", pod.name),
-            // Nothing is read for a pod before it exists.
-            read: pod.created.max(start - margin)..=pod.created.max(start) + margin,
+            read: earliest_read(pod, start, margin)..=pod.created.max(start) + margin,
             is_from_file: usage.kind == UseKind::File,
         }));
     }
     reads
+}
+
+/// The first second whose writes a container can have missed, if it has started at `start`.
+///
+/// Nothing is read for a pod before it exists. One that was created in the second of a write and has started later is
+/// taken to follow that write, as the pods do that a restarter creates in response to it.
+fn earliest_read(pod: &Pod, start: i64, margin: i64) -> i64 {
+    (start - margin).max(pod.created + 1).min(start.max(pod.created))
 }
 
 /// When the processes started that have the values of `usage`. A finished init container may have passed them on.

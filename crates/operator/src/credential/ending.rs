@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::credentials::{FailedRevocation, IN_USE};
+use coffer_model::annotations::credentials::{FailedRevocation, HELD};
 use coffer_model::eso;
 use coffer_model::eso::generator::StateStatus;
 use coffer_runtime::api::{ApiError, ObjectKey};
@@ -140,11 +140,20 @@ impl Ending<'_> {
     ) -> Result<Outcome, ApiError> {
         let stored = self.stored;
         stored.shared.metrics.rotations.set_held(stored.key, hold.is_of_processes());
-        let message = format!(
-            "{hold}. To revoke it anyway, set spec.garbageCollectionDeadline to a past time. \
-             To keep it valid, remove the finalizer."
-        );
-        if self.report(IN_USE, &message).await? {
+        let (reason, message) = match hold.is_of_processes() {
+            true => (
+                HELD,
+                format!("{}. To keep it valid, remove the finalizer.", hold.with_remedies(&stored.key.name)),
+            ),
+            false => (
+                "InUse",
+                format!(
+                    "{hold}. To revoke it anyway, set spec.garbageCollectionDeadline to a past time. \
+                     To keep it valid, remove the finalizer."
+                ),
+            ),
+        };
+        if self.report(reason, &message).await? {
             return Ok(Outcome::Done);
         }
         let Renewal::Wait(renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::credentials::IN_USE;
+use coffer_model::annotations::credentials::HELD;
 use coffer_model::eso;
 use coffer_model::eso::generator::StateStatus;
 use coffer_runtime::api::ApiError;
@@ -44,7 +44,7 @@ pub(super) async fn step(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
             shared.metrics.rotations.set_held(key, true);
             let message = hold.with_remedies(&key.name);
             let status: StateStatus = eso::decode_partly(&stored.object.status);
-            let conditions = set_condition(&status.conditions, "Ready", (false, IN_USE, &message), now);
+            let conditions = set_condition(&status.conditions, "Ready", (false, HELD, &message), now);
             if conditions != status.conditions {
                 stored.edit(&[Edit::Conditions(conditions)]).await?;
                 report::events::held(stored, &message);

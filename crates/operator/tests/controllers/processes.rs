@@ -75,7 +75,7 @@ async fn a_token_stays_valid_until_the_pod_that_started_with_it_is_gone() {
 
         let events = world.events("es");
         for part in
-            ["pod web has started with", "Restart it", "coffer.dev/retire", "garbageCollectionDeadline"]
+            ["pod web may have started with", "Restart it", "coffer.dev/retire", "garbageCollectionDeadline"]
         {
             assert!(events.contains(part), "{events}");
         }
@@ -118,6 +118,26 @@ async fn a_restarted_container_holds_only_the_token_of_its_new_start() {
     world.pass(seconds(3 * HOUR)).await;
     assert_eq!(tokens.live(), [4, 6, 7]);
     operator.end().await;
+}
+
+#[tokio::test]
+async fn a_pod_that_a_restarter_creates_right_after_a_refresh_holds_only_the_new_token() {
+    for usage in [Usage::Variable, Usage::File] {
+        let Fixture { world, tokens, operator, .. } =
+            fixture(with(hourly(), "refreshPolicy", json!("OnChange"))).await;
+        for request in ["1", "2", "3"] {
+            world.api.edit(ES, "ns", "es", |it| it["metadata"]["annotations"]["force-sync"] = request.into());
+            world.settle().await;
+            if request == "1" {
+                start_pod(&world, ("ns", "web"), "es", usage);
+                world.pass(seconds(1)).await;
+                start_container(&world, ("ns", "web"));
+            }
+            world.pass(seconds(HOUR)).await;
+        }
+        assert_eq!(tokens.live(), [2, 3, 4], "{usage:?}");
+        operator.end().await;
+    }
 }
 
 #[tokio::test]

@@ -95,7 +95,7 @@ async fn a_token_stays_valid_while_a_pod_of_its_reader_runs_with_it() {
         test.world.pass(seconds(6 * HOUR)).await;
         assert_eq!(tokens.live()[0], 1, "{route:?}");
         let issuer = if matches!(route, Route::Generated) { "p" } else { "es" };
-        test.expect_event(issuer, "a pod in another namespace has started with");
+        test.expect_event(issuer, "a pod in another namespace may have started with");
 
         test.world.api.delete_object(PODS, "app", "hidden-name");
         test.world.pass(seconds(301)).await;

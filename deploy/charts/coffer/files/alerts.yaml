@@ -158,7 +158,7 @@ groups:
           summary: The replaced credential of GeneratorState {{ $labels.namespace }}/{{ $labels.name }} stays valid, because a running process may hold it. Run coffer check.
           description: |-
             Run `coffer check -n {{ $labels.namespace }}`, which names the pod.
-            Restart that pod, or annotate the ExternalSecret with `coffer.dev/retire: when-unused`, so that Coffer restarts it.
+            Restart that pod. To have Coffer restart it, turn rotations on for the namespace, and annotate the ExternalSecret with `coffer.dev/retire: when-unused`.
             To revoke the credential anyway, set `spec.garbageCollectionDeadline` of the GeneratorState to a past time.
             For the rule, see docs/reference/rotations.md#tokens-without-a-rotation.
       - alert: CofferLeftoverOverdue

@@ -94,6 +94,7 @@ pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         subject.require_unpaused()?;
     }
     subject.is_dry_run = flags.dry_run;
+    subject.is_emergency = flags.emergency;
 
     // Send the request, and watch the rotation until it has an outcome or the time is up. A dry run has no `follower`
     // of its progress. The watch outlives `work`, so that its last progress can be reported after a timeout or error.

@@ -24,6 +24,9 @@ use crate::flags::Global;
 pub(crate) struct Plan {
     #[serde(flatten)]
     pub(crate) coverage: Coverage,
+    /// Whether this is an emergency in a namespace where the operator does not rotate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) only_revokes: bool,
     /// The objects that hold a present value. They are searched only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
     pub(crate) not_checked: Vec<String>,
@@ -71,7 +74,15 @@ impl Plan {
         }
 
         let has_check = target.is_some_and(|target| untested::has_check(object, spec, &target));
-        Ok(Self { coverage, consumers, untested: (!has_check).then(Untested::default), ..Self::default() })
+        let only_revokes = subject.only_revokes().await;
+        coverage.adds_annotation &= !only_revokes;
+        Ok(Self {
+            coverage,
+            only_revokes,
+            consumers,
+            untested: (!has_check).then(Untested::default),
+            ..Self::default()
+        })
     }
 
     pub(super) fn for_undo(

@@ -60,6 +60,7 @@ pub(super) struct Subject {
     pub(super) scope: String,
     /// Whether the API server only checks the requests, and stores none.
     pub(super) is_dry_run: bool,
+    pub(super) is_emergency: bool,
 }
 
 impl Subject {
@@ -85,6 +86,7 @@ impl Subject {
             clock: SystemClock::new(),
             scope,
             is_dry_run: false,
+            is_emergency: false,
         })
     }
 
@@ -177,10 +179,19 @@ impl Subject {
         restart::require_active(Site::read(&self.api, &self.clock).await, "do this on the Active")
     }
 
-    /// Checks that a running operator rotates in this namespace. If none does, it returns the failure to report.
+    /// Whether this is an emergency for which the operator restarts nothing, as far as the user may find out.
+    pub(super) async fn only_revokes(&self) -> bool {
+        self.is_emergency
+            && presence::only_revokes(&self.api, &self.object.key.namespace, &self.clock)
+                .await
+                .unwrap_or_default()
+    }
+
+    /// Checks that a running operator carries out the request. If none does, it returns the failure to report.
     pub(super) async fn missing_operator(&self) -> Result<Option<Failure>, ApiError> {
         let namespace = &self.object.key.namespace;
-        let is_served = presence::is_served(&self.api, namespace, &self.clock).await?;
+        let is_served =
+            presence::is_served(&self.api, namespace, &self.clock).await? || self.only_revokes().await;
         Ok((!is_served).then(|| {
             Failure::problem(format!("found no running operator that rotates in namespace {namespace}")).next(format!(
                 "start Coffer's operator with {namespace} in --rotation-namespaces (rotations.namespaces in the chart), or label it for --rotation-namespace-selector"

@@ -179,12 +179,15 @@ impl Note {
     }
 }
 
-/// Since when no process can get a credential any more, because neither its target nor a reader's has it.
+/// Since when no process can get a credential any more. One that has started later does not hold it.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Replacement {
-    /// A Unix time. A process that has started later does not hold the credential.
+    /// The Unix time at which its target lost it.
     pub(crate) since: i64,
+    /// The Unix time by which the Secrets of its readers had lost it too, once that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) readers_since: Option<i64>,
     /// Whether the credential is kept only for the processes that have read it, and ends with the last of them.
     pub(crate) awaits_processes: bool,
 }

@@ -7,16 +7,17 @@ use std::sync::Arc;
 
 use coffer_model::annotations::rotation;
 use coffer_model::eso::template::SourceKind;
+use coffer_model::secret::Secret;
 use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::{Store, WINDOW};
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use super::pushed::PushedCopies;
 use crate::api::conditions::Received;
-use crate::context::processes::{Process, Processes};
+use crate::context::processes::Processes;
 use crate::context::view::View;
 use crate::credential::ledger::record::Record;
 use crate::credential::plan::Hold;
@@ -373,17 +374,23 @@ impl Readers {
         if let Err(stale) = view.caches.require_current() {
             return Some(Hold::Stale(stale));
         }
-        let until = record.replacement.map_or(i64::MAX, |it| it.since);
-        let target = secret.map(|name| ObjectKey::new(&key.namespace, name));
-        let copies = self.later(record).filter(|it| it.has_secret()).map(|it| &it.target);
+        let target =
+            secret.map(|name| (ObjectKey::new(&key.namespace, name), record.replacement.map(|it| it.since)));
+        let readers_since = record.replacement.and_then(|it| it.readers_since);
+        let copies =
+            self.later(record).filter(|it| it.has_secret()).map(|it| (it.target.clone(), readers_since));
 
-        for secret in Vec::from_iter(target.iter().chain(copies)) {
-            let Ok(running) = processes.of(view, secret).await else { return Some(Hold::UnknownPods) };
-            let rereads_files = rereads_files(view, secret);
-            let holds = |it: &Process| {
-                it.may_have_read(issued(record)..=until) && !(rereads_files && it.is_from_file)
+        for (secret, until) in Vec::from_iter(target.into_iter().chain(copies)) {
+            let Ok(mut running) = processes.of(view, &secret).await else { return Some(Hold::UnknownPods) };
+            let rereads_files = rereads_files(view, &secret);
+            running.retain(|it| !(rereads_files && it.is_from_file));
+            let until = match until {
+                None if !running.is_empty() => last_write(view, &secret).await,
+                until => until,
             };
-            if let Some(holder) = running.into_iter().find(holds) {
+
+            let times = issued(record)..=until.unwrap_or(i64::MAX);
+            if let Some(holder) = running.into_iter().find(|it| it.may_have_read(times.clone())) {
                 let is_at_home = secret.namespace == key.namespace;
                 return Some(Hold::Process(if is_at_home {
                     holder.pod
@@ -410,6 +417,12 @@ impl Readers {
         let fresh = withdrawn.as_second().saturating_add_unsigned(WINDOW.as_secs());
         later.find(|it| !it.is_current || it.read <= fresh).map_or(Lag::None, |it| Lag::Behind(&it.target))
     }
+}
+
+/// The Unix time of the last write of `secret`, by which it has lost any value that it lacks now.
+async fn last_write(view: &View, secret: &ObjectKey) -> Option<i64> {
+    let secret = view.api.get::<Secret>(&SECRETS, secret).await.ok()??;
+    secret.metadata.managed_fields?.iter().filter_map(|it| Some(it.time.as_ref()?.0.as_second())).max()
 }
 
 /// Whether an ExternalSecret of `secret` says that every program reads its mounted files again.

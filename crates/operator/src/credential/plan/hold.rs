@@ -23,7 +23,7 @@ pub(crate) enum Hold {
     #[error("a pod of Secret {0} still holds the credential")]
     Pod(String),
     /// A process that has started with the credential, such as "pod web".
-    #[error("{0} has started with the credential and still runs")]
+    #[error("{0} may have started with the credential, and still runs")]
     Process(String),
     #[error("the pods or the Leases of a namespace cannot be listed")]
     UnknownPods,
@@ -53,7 +53,9 @@ impl Hold {
     pub(crate) fn with_remedies(&self, state: &str) -> String {
         let remedy = match self {
             Self::UnknownPods => "Let the operator list them",
-            _ => "Restart it, or have Coffer do that with the annotation coffer.dev/retire: when-unused",
+            _ => {
+                "Restart it, or have Coffer do that: turn rotations on for this namespace, and add the annotation coffer.dev/retire"
+            }
         };
         format!(
             "{self}. {remedy}. To revoke the credential anyway, set spec.garbageCollectionDeadline of GeneratorState \

@@ -286,8 +286,8 @@ fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
     Action::Order(edits)
 }
 
-/// What a kept credential's record should say about the processes that can hold it. The time is that of the first plan
-/// which finds it in no Secret and no store, so a kill or an upgrade can only make it later.
+/// What a kept credential's record should say about the processes that can hold it. Each time is that of the first plan
+/// which finds the credential gone, so a kill can only make it later.
 fn replacement(
     record: &Record,
     seen: &Seen,
@@ -295,20 +295,27 @@ fn replacement(
     occasion: Occasion<'_>,
     now: Timestamp,
 ) -> Option<Replacement> {
-    let is_undecided = matches!(occasion, Occasion::Rotation(_)) || need == Some(&Hold::Rotation);
-    match &seen.holder {
-        _ if is_undecided => return record.replacement,
-        Some(Hold::Stale(_)) => return record.replacement,
+    let known = record.replacement;
+    let has_readers = match &seen.holder {
+        _ if matches!(occasion, Occasion::Rotation(_)) || need == Some(&Hold::Rotation) => return known,
+        Some(Hold::Stale(_)) => return known,
+        Some(Hold::Readers | Hold::Reader { .. } | Hold::Pushed(_)) => true,
         Some(hold) if !hold.is_of_processes() => return None,
-        _ => {}
-    }
+        _ => false,
+    };
 
     // The Secret of a deleted owner can come back, so each of its passes looks for that too.
     let has_successor = matches!(occasion, Occasion::Delivery(_) | Occasion::FullServer { .. });
-    Some(Replacement {
-        since: record.replacement.map_or(now.as_second(), |it| it.since),
-        awaits_processes: record.awaits_processes() || need.is_none() && has_successor,
-    })
+    let awaits_processes = record.awaits_processes() || need.is_none() && has_successor && !has_readers;
+    let since = match (known, occasion) {
+        (Some(known), _) => known.since,
+        (None, Occasion::Delivery(issue)) => issue.time.as_second(),
+        // The successor was delivered long ago, and the target's last write is the better bound.
+        (None, Occasion::FullServer { .. }) if !awaits_processes => return None,
+        (None, _) => now.as_second(),
+    };
+    let readers_since = known.and_then(|it| it.readers_since).unwrap_or(now.as_second());
+    Some(Replacement { since, readers_since: (!has_readers).then_some(readers_since), awaits_processes })
 }
 
 /// Whether an emergency ends the hand-made password of `record` now: it names that password, the generator may end it,

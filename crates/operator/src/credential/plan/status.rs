@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use coffer_model::annotations::credentials::{Credentials, STORES};
+use coffer_model::annotations::hand_made::Validity;
 use coffer_model::annotations::login::{DELAYED, WAITING};
 use coffer_model::annotations::rotation::{self, ConsumerWarning, Generation, ROTATE, Rotation};
 use coffer_model::eso::Condition;
@@ -74,7 +75,8 @@ pub(super) fn follows_edits(spec: &Spec) -> bool {
 /// Which leaked values the last emergency rotation has left valid. That counts until `coffer.dev/revoke` is removed, as
 /// the next request does.
 fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
-    let Emergency { states, generations, mut unrevocable, .. } = Emergency::of(&object.annotations)?;
+    let Emergency { states, generations, mut unrevocable, has_hand_made } =
+        Emergency::of(&object.annotations)?;
     let current = record.current()?;
     if generations.contains(&current.number) {
         return Some(Shortfall::StillDelivered);
@@ -103,7 +105,12 @@ fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
         sources.push("the stores".to_owned());
     }
     let unissued = record.left_valid().map(|it| format!("generation {}, which it has not issued", it.number));
-    sources.extend(record.hand_made.map(|it| it.to_string()).or(unissued));
+    // The first emergency of an ExternalSecret without a record cannot name the password, and so does not end it.
+    let hand_made = record.hand_made.map(|it| match it.validity {
+        Validity::Endable if !has_hand_made => format!("{it}, and which a second emergency ends"),
+        _ => it.to_string(),
+    });
+    sources.extend(hand_made.or(unissued));
     // The spec may have lost the source of the leaked values.
     if sources.is_empty() {
         sources.extend(generations.iter().map(|number| format!("generation {number}")));

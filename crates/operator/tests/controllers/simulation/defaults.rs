@@ -178,7 +178,7 @@ impl Run {
         if self.first_password.as_ref().is_some_and(|it| !self.is_stored(it)) {
             return Err("the first password has vanished".to_owned());
         }
-        let is_held = |state: &&serde_json::Value| state["status"].to_string().contains("has started with");
+        let is_held = |state: &&serde_json::Value| state["status"].to_string().contains("started with");
         self.holds += self.world.api.all(STATES).iter().filter(is_held).count() as u64;
         Ok(())
     }

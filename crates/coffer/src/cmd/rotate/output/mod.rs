@@ -60,6 +60,12 @@ fn delivery_steps(plan: &Plan) -> Vec<String> {
 
 /// Lists the planned restarts, and which holders the rotation waits for.
 fn restart_steps(plan: &Plan) -> Vec<String> {
+    if plan.only_revokes {
+        return vec![format!(
+            "restart nothing, because the operator does not rotate in this namespace; holders: {}",
+            holders(plan)
+        )];
+    }
     let pace = if plan.coverage.emergency { " at once" } else { "" };
     let mut steps =
         vec![format!("restart the stale workloads{pace}, and wait for every holder: {}", holders(plan))];

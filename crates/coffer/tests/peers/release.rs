@@ -200,7 +200,9 @@ fn released_commands_and_flags_still_exist() {
         for (command, help) in &recorded.help {
             let output = release.run(&format!("{command} -h"));
             assert_eq!(output.code, 0, "{command}: {}", output.stderr);
-            let released = flags(help);
+            let mut released = flags(help);
+            // The upgrade steps have this changed default.
+            released.remove("--trusted-namespaces default *");
             let mut current = flags(&output.stdout);
             // A value need not be listed, as long as it is accepted.
             let unlisted = (&released - &current).into_iter().filter(|entry| entry.contains(" possible "));

@@ -2,7 +2,7 @@
 //! recorded, which may have been edited or deleted since.
 
 use coffer_providers::reliance::Reliance;
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ApiError, ObjectKey};
 
 use crate::api::object::reference;
 use crate::context::view::View;
@@ -10,9 +10,13 @@ use crate::credential::ledger::record::{GENERATOR_STATES, Note};
 use crate::generator::CLUSTER_GENERATORS;
 
 /// Notes the credentials in `namespace` that rely on trust, unless their generator is noted already. Returns whether
-/// there is any credential to revoke. A caller who may not list GeneratorStates finds none.
-pub(super) async fn note(view: &View, namespace: &str) -> bool {
-    let mut states = view.list(GENERATOR_STATES.path(namespace, "", "")).await.unwrap_or_default();
+/// there is any credential to revoke. A caller needs no permission for that if no ExternalSecret has a generator.
+pub(super) async fn note(view: &View, namespace: &str) -> Result<bool, ApiError> {
+    let specs = view.caches.external_secrets.select("", |_, it| it.spec.clone().ok());
+    let mut states = match view.list(GENERATOR_STATES.path(namespace, "", "")).await {
+        Err(error) if error.code == 403 && !specs.iter().any(|it| it.has_generators()) => Vec::new(),
+        listed => listed?,
+    };
     states.retain(|it| !it.spec["state"].is_null());
 
     let noted = view.reliant_objects.all();
@@ -39,5 +43,5 @@ pub(super) async fn note(view: &View, namespace: &str) -> bool {
             view.note_reliance(&about, detail);
         }
     }
-    !states.is_empty()
+    Ok(!states.is_empty())
 }

@@ -111,6 +111,9 @@ pub struct Report {
     /// Whether there is a credential that the operator would have to revoke some day.
     #[serde(skip)]
     pub has_credentials: bool,
+    /// Why the issued credentials are unknown, if their GeneratorStates could not be listed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credentials_unknown: Option<String>,
     /// The labels and annotations that are meant for Coffer and would have no effect, sorted by kind and name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
@@ -145,6 +148,11 @@ pub struct Borrower {
 pub type Consent = Box<dyn FnOnce(Vec<Borrower>) -> BoxFuture<'static, bool> + Send>;
 
 impl Report {
+    /// Whether every kind of object that can rely on trust could be listed.
+    pub fn knows_all_reliance(&self) -> bool {
+        self.push_secrets_unknown.is_none() && self.credentials_unknown.is_none()
+    }
+
     /// Whether the target of every ExternalSecret stays as it is, no push would be held, no field would be ignored,
     /// the operator's own Secrets are admitted, isolation stops nothing, and everything could be listed.
     pub fn is_unchanged(&self) -> bool {
@@ -153,7 +161,7 @@ impl Report {
             && self.own_secrets.is_empty()
             && self.relies_on_trust.iter().all(|it| !it.isolated)
             && self.unknown_fields.is_empty()
-            && self.push_secrets_unknown.is_none()
+            && self.knows_all_reliance()
             && self.children_unknown.is_none()
             && self.children.iter().all(|child| child.kind != EXTERNAL_SECRETS.kind)
     }
@@ -210,7 +218,7 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
         let pushes =
             push::run(&view, &namespace, config.concurrent.max(1), &mut demands, &mut extensions).await;
-        let has_credentials = credentials::note(&view, &namespace).await;
+        let credentials = credentials::note(&view, &namespace).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
 
@@ -231,7 +239,8 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
             own_secrets,
             own_secrets_not_checked,
             relies_on_trust: view.reliant_objects.all(),
-            has_credentials,
+            has_credentials: credentials.as_ref().is_ok_and(|it| *it),
+            credentials_unknown: credentials.err().map(|error| error.message),
             warnings: warnings(&view),
             extensions,
         })

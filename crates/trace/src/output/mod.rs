@@ -192,6 +192,7 @@ mod tests {
             paths("", &report, &mut found);
         }
         let nested = json!({
+            "atRest": AtRest::default(),
             "underWay": [UnderWay::default()],
             "ownerConditions": [OwnerCondition::default()],
             "uncheckedHolders": [UncheckedHolder::default()],

@@ -109,7 +109,8 @@ pub(crate) async fn run(
 
     let trusted_namespaces =
         BTreeSet::from_iter(report.relies_on_trust.iter().map(|it| it.namespace.clone()));
-    if trusted_namespaces.is_empty() && namespace.name.is_empty() && global.output == Output::Table {
+    let is_complete = namespace.name.is_empty() && report.knows_all_reliance();
+    if trusted_namespaces.is_empty() && is_complete && global.output == Output::Table {
         say("No object relies on trust, so the chart can have trustedNamespaces: []");
     }
     let plan = Plan { report, unsupported_kinds, kinds_unknown, trusted_namespaces, missing_permissions };
@@ -124,7 +125,8 @@ pub(crate) async fn run(
             warning_table(report),
             own_secrets(report),
             permissions(&plan),
-            trust_table(&plan, &namespace.name),
+            credentials(report),
+            trust_table(&plan, is_complete),
             extension_table(report),
             kind_list(&plan),
         ]
@@ -288,6 +290,12 @@ fn child_table(report: &Report) -> String {
     format!("\n{}\nThe effects of these changes are not in the plan above.\n", columns(&rows, ""))
 }
 
+fn credentials(report: &Report) -> String {
+    let line =
+        |why: &String| format!("\nIssued credentials are unknown: {}\n", why.replace(char::is_control, " "));
+    report.credentials_unknown.as_ref().map(line).unwrap_or_default()
+}
+
 fn permissions(plan: &Plan) -> String {
     let line = |it: &String| format!("  {}\n", coffer_types::terminal::printable(it));
     let lines = String::from_iter(plan.missing_permissions.iter().map(line));
@@ -299,8 +307,8 @@ fn permissions(plan: &Plan) -> String {
 }
 
 /// Formats the objects that work only in a trusted namespace and the setting that trusts theirs, or returns "" if there
-/// are none. `namespace` is the only one that was planned, or "".
-fn trust_table(Plan { report, trusted_namespaces, .. }: &Plan, namespace: &str) -> String {
+/// are none. `is_complete` says that the plan has seen all objects of the cluster.
+fn trust_table(Plan { report, trusted_namespaces, .. }: &Plan, is_complete: bool) -> String {
     if report.relies_on_trust.is_empty() {
         return String::new();
     }
@@ -314,7 +322,7 @@ fn trust_table(Plan { report, trusted_namespaces, .. }: &Plan, namespace: &str) 
             it.detail.replace(char::is_control, " "),
         ]
     }));
-    let scope = if namespace.is_empty() { "" } else { ", with the namespaces that this plan leaves out" };
+    let scope = if is_complete { "" } else { ", and add what this plan has not seen" };
     format!(
         "\n{}\nThese objects work only in a trusted namespace. To keep them working, set one of these{scope}:\n  \
          in the chart:     trustedNamespaces: {}\n  on the operator:  --trusted-namespaces={}\n",

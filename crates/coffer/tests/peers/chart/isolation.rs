@@ -141,6 +141,20 @@ fn the_plan_names_what_isolation_would_stop_and_the_value_that_keeps_it() {
     for (line, code) in cases {
         assert_eq!(coffer(&server, &format!("operator {line}")).code, code, "{line}");
     }
+
+    // A plan that cannot see the credentials must not say that nothing relies on trust.
+    let generator = json!({"sourceRef": {"generatorRef": {"kind": "VaultDynamicSecret", "name": "db"}}});
+    let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret",
+        "metadata": {"namespace": "leases", "name": "db"}, "spec": {"dataFrom": [generator]}});
+    kubectl.apply(&object.to_string());
+    kubectl.ok(&["delete", "secretstore/vault", "-n=shop"]);
+    let kinds = "--resource=secrets,externalsecrets,secretstores,pushsecrets";
+    kubectl.ok(&["create", "clusterrole", "auditor", "--verb=get,list", kinds]);
+    kubectl.ok(&["create", "clusterrolebinding", "auditor", "--clusterrole=auditor", "--user=auditor"]);
+    let line = format!("operator {PLAN} --as=auditor");
+    let blind = until("the role", || Some(coffer(&server, &line)).filter(|it| it.code != 3));
+    assert!(blind.stdout.contains("Issued credentials are unknown"), "{blind:?}");
+    assert!(blind.code == 1 && !blind.stderr.contains("trustedNamespaces"), "{blind:?}");
 }
 
 #[test]

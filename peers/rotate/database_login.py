@@ -90,7 +90,8 @@ def running_pod(api: str, server: Server) -> None:
         team.send("PATCH", "ExternalSecret", "db", {"spec": {"refreshPolicy": "OnChange"}})
         container = {"name": "web", "image": "web", "envFrom": [{"secretRef": {"name": "db"}}]}
         until("the ServiceAccount", lambda: team.send("GET", "ServiceAccount", "default"))
-        team.create("Pod", "web", spec={"nodeName": "none", "terminationGracePeriodSeconds": 0, "containers": [container]})
+        spec = {"nodeName": "none", "terminationGracePeriodSeconds": 0, "containers": [container]}
+        team.create("Pod", "web", spec=spec)
         for _ in range(3):
             team.refresh()
             logins.append(team.next_login(logins[-1]))

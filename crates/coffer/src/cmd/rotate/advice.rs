@@ -151,8 +151,12 @@ fn explain_shortfall(subject: &Subject, progress: &Progress, shortfall: &Shortfa
                 [] => String::new(),
                 keys => format!(" of these keys: {}", printable(&keys.join(", "))),
             };
+            let left = match rotation.current().is_some_and(|it| it.cut_over) {
+                true => "and the server rejects the earlier login. Any other leaked value still works",
+                false => "but the leaked ones still work",
+            };
             Failure::problem(format!(
-                "Secret {} has new values, but the leaked ones still work, because Coffer cannot revoke those from: {}",
+                "Secret {} has new values, {left}, because Coffer cannot revoke those from: {}",
                 printable(&rotation.target),
                 printable(&sources.join(", "))
             ))

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     fn check(padded: &[u8], expected: Result<usize, &'static str>) {
-        assert_eq!(unpadded_len(padded), expected.map_err(Failure::new));
+        assert_eq!(unpadded_len(padded), expected.map_err(Failure::wrong_key));
     }
 
     #[test]

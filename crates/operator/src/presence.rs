@@ -192,6 +192,7 @@ pub fn announce(
     let version = Some(env!("CARGO_PKG_VERSION").to_owned());
     let announcer = Arc::new(Announcer {
         api: Api::new(client),
+        operator: Api::new(config.client.clone()),
         clock: config.clock.clone(),
         lease,
         owns_lease: config.leader_election.is_none(),
@@ -217,6 +218,8 @@ pub fn announce(
 /// Keeps an operator's [`Scope`] on a Lease while that operator leads.
 struct Announcer {
     api: Api,
+    /// The client of the controllers, whose permissions are reviewed. It can have another identity than `api`.
+    operator: Api,
     clock: Arc<dyn Clock>,
     lease: ObjectKey,
     /// Whether this task creates, renews and deletes the Lease. Otherwise the leader election does.
@@ -272,7 +275,7 @@ impl Announcer {
                 || scope.denied_lists.as_ref().is_none_or(|it| !it.is_empty())
             {
                 let namespace = self.scope.only_namespace.as_deref().unwrap_or_default();
-                let denied = access::denied_lists(&self.api, User::Caller, namespace).await;
+                let denied = access::denied_lists(&self.operator, User::Caller, namespace).await;
                 scope.denied_lists = denied.ok().or(scope.denied_lists);
             }
 

@@ -348,6 +348,8 @@ mod tests {
             (&stranger, "get", "", "secrets", false),
             (&operator, "create", "", "secrets", true),
             (&operator, "update", "external-secrets.io", "externalsecrets/status", true),
+            (&operator, "list", "", "pods", true),
+            (&operator, "list", "coordination.k8s.io", "leases", true),
             (&operator, "delete", "", "nodes", false),
             (&admin, "delete", "", "nodes", true),
         ] {

@@ -297,7 +297,7 @@ async fn a_run_passes_unrecorded_steps_and_warns_when_it_stops() {
 
 #[test]
 fn printed_words_stay_text() {
-    assert_eq!(["a/b.yaml", "", "it's $(x)"].map(quote), ["a/b.yaml", "''", r"'it'\''s $(x)'"]);
+    assert_eq!(["a/b.yaml", "", "it's $(x)"].map(quote), ["a/b.yaml", "''", r#""it's "'$(x)'"#]);
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl Owner<'_> {
             is_new && !current.states.is_empty() && (stored.generations.is_empty() || is_emergency);
         let record = &ledger.companion.record;
         if record.hand_made.is_none() && (record.left_valid().is_some() || may_be_copied) {
-            self.find_hand_made(ledger).await?;
+            self.find_hand_made(ledger, stored.generations.is_empty()).await?;
         }
 
         let companion = &mut ledger.companion;
@@ -102,33 +102,45 @@ impl Owner<'_> {
     }
 
     /// Records the hand-made credential, with its login if the replaced generation or a copy of the Secret shows it.
-    async fn find_hand_made(&self, ledger: &mut Ledger) -> Result<(), ApiError> {
+    /// `is_first` says that the rotation's record begins with this step.
+    async fn find_hand_made(&self, ledger: &mut Ledger, is_first: bool) -> Result<(), ApiError> {
         let companion = &ledger.companion;
+        let target = self.object.target();
         let unissued = companion.record.left_valid();
         let mut candidates = Vec::from_iter(unissued.and_then(|it| companion.values(it)).cloned());
-        match replaced::read_all(self.shared, &self.object.target()).await {
+        match replaced::read_all(self.shared, &target).await {
             Err(internal::Error::Api(_, error)) => return Err(error),
             copies => candidates.extend(copies.unwrap_or_default()),
         }
         candidates.retain(|it| !it.is_empty());
 
         let mut logins = Vec::new();
+        let mut has_other_secret = false;
         if let Some(new) = companion.current_values().filter(|_| !candidates.is_empty()) {
+            // A copy can have a credential that Coffer has issued.
+            for name in ledger.records.keys() {
+                let issued = self.saved(name).await?.filter(|it| !it.is_rendered).unwrap_or_default();
+                candidates.retain(|old| !issued.recognized_secrets().any(|it| contains(old, it)));
+            }
             for (issued, generated) in self.current_logins(companion).await? {
                 logins
                     .extend(candidates.iter().filter_map(|old| issued.replaced_login(&generated, old, new)));
             }
-            // A copy can have a login that Coffer has issued.
-            for name in ledger.records.keys() {
-                let issued = self.saved(name).await?.unwrap_or_default().values;
-                logins.retain(|it| it.get("password") != issued.get("password"));
-            }
             logins.retain(|it| it.get("password").is_some_and(|it| !it.is_empty() && !contains(new, it)));
+
+            // A value that cannot be tried counts only once, because its copy stays after a person has revoked it.
+            let is_taken_over =
+                replaced::notes(self.shared, &target).iter().any(|(_, it)| it.origin.is_adopted);
+            let differs = |old: &SecretMap| {
+                old.iter().any(|(key, it)| !it.is_empty() && new.get(key).is_some_and(|new| new != it))
+            };
+            has_other_secret = is_first && is_taken_over && candidates.iter().any(differs);
         }
 
         let mut login = logins.into_iter().next().unwrap_or_default();
         login.retain(|key, _| SERVER.contains(&key.as_str()) || ACCOUNT.contains(&key.as_str()));
-        ledger.companion.record.hand_made = (unissued.is_some() || !login.is_empty()).then(HandMade::default);
+        ledger.companion.record.hand_made =
+            (unissued.is_some() || has_other_secret || !login.is_empty()).then(HandMade::default);
         ledger.companion.hand_made = login;
         Ok(())
     }

@@ -106,6 +106,20 @@ async fn an_emergency_reports_a_hand_made_value_that_it_cannot_test_once() {
 }
 
 #[tokio::test]
+async fn an_emergency_reports_a_value_that_was_taken_over_without_the_annotation() {
+    let mut site = Site::new(leased("24h"), LONG, 0, None);
+    site.outside().issues_tokens = true;
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("made by hand")}}));
+    site.start().await;
+    site.pass(100).await;
+
+    site.emergency();
+    site.annotate(RETIRE, "when-unused".into());
+    site.pass(100).await;
+    assert_eq!((site.condition().as_str(), site.live()), ("Stalled EmergencyIncomplete", vec![2]));
+}
+
+#[tokio::test]
 async fn the_plan_reports_the_hold_of_an_undo() {
     let site = undoing().await;
     site.pass(700).await;

@@ -355,7 +355,7 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
         position.stage == Stage::Finished && remainder.is_some_and(|it| !it.has_foreign_credential);
     if let Some(generation) = rotation.left_valid().filter(|_| has_result) {
         text += &left_valid(generation, notes);
-    } else if let Some(hand_made) = rotation.hand_made.filter(|_| has_result) {
+    } else if let Some(hand_made) = rotation.hand_made.filter(|it| has_result || it.is_reported) {
         text += &format!("\nCoffer has not revoked {hand_made}. Once nothing uses it, end it at its server.");
     }
     if !rotation.revoked_copies.is_empty() {

@@ -403,6 +403,8 @@ impl Follower {
             // The record shows the requested rotation, so the status decides. `Finishes` waits for the rotation's end,
             // `Finished` asks whether it has ended by now, and `Delivered` waits only for the new value.
             Request::Undo(_) if rotation.stuck => answer(Question::Finishes, rotation, status)?,
+            // Where the operator only revokes, the restarts need a person.
+            Request::Rotation(_) if rotation.stuck && rotation.leaving => Outcome::Stuck,
             _ if self.waits => answer(Question::Finishes, rotation, status)?,
             Request::Status { .. } => answer(Question::Finished, rotation, status)?,
             Request::Rotation(_) | Request::Undo(_) => answer(Question::Delivered, rotation, status)?,
@@ -579,6 +581,16 @@ mod tests {
         assert_eq!(
             rotation(&["old"], true).outcome(&synced, record(json!([]))),
             Some(Outcome::LeaseUnrecorded)
+        );
+    }
+
+    #[test]
+    fn an_emergency_that_restarts_nothing_needs_a_person_even_without_a_wait() {
+        let mut companion = companion("rolling", json!([{"number": 1}, {"number": 2}])).unwrap();
+        (companion.record.stuck, companion.record.leaving) = (true, true);
+        assert_eq!(
+            rotation(&[], false).outcome(&object(true, "True"), Some(companion)),
+            Some(Outcome::Stuck)
         );
     }
 

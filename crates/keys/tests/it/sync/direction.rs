@@ -479,11 +479,14 @@ fn an_oversized_value_is_named_and_does_not_stop_the_rest() {
 }
 
 #[test]
-fn the_first_release_can_read_a_status_with_a_later_reason() {
+fn a_status_of_0_1_2_has_its_later_reason_in_another_field() {
     let problem = Some(Problem { reason: Reason::SourceChanged, message: "restored".to_owned() });
     let status = MarkerStatus { problem, ..MarkerStatus::default() };
-    assert_eq!(json!(status)["problem"]["reason"], "KeyUnknown");
-    assert_eq!(serde_json::from_value::<MarkerStatus>(json!(status)).expect("a status"), status);
+    let earlier =
+        json!({"problem": {"reason": "KeyUnknown", "cause": "SourceChanged", "message": "restored"}});
+    for stored in [earlier, json!(status)] {
+        assert_eq!(serde_json::from_value::<MarkerStatus>(stored).expect("a status"), status);
+    }
 }
 
 #[test]

@@ -67,7 +67,8 @@ fn env(variables: &[(&str, &str)]) -> Json {
 }
 
 fn error(application: &Application, words: &str) -> String {
-    let text = Proposal::new(application, &flags(words)).err().expect("an error").to_string();
+    let error = Proposal::new(application, &flags(words)).err().expect("an error");
+    let text = format!("{}\n  {}", error.message, error.next);
     assert!(!text.contains(PASSWORD) && !text.contains("hunter2"), "{text}");
     text
 }

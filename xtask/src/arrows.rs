@@ -37,7 +37,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["types", "crypto", "config", "store", "runtime", "auth", "admission", "server", "keys"],
     ),
     ("resolver", &["types", "lang", "template", "http", "runtime", "model", "providers"]),
-    ("operator", &["types", "lang", "template", "http", "runtime", "model", "providers", "resolver"]),
+    (
+        "operator",
+        &["types", "lang", "template", "http", "runtime", "model", "providers", "resolver", "inventory"],
+    ),
     ("inventory", &["types", "lang", "http", "runtime", "model", "providers", "resolver"]),
     ("restart", &["types", "lang", "runtime", "model", "resolver", "inventory"]),
     (

@@ -112,7 +112,7 @@ mod tests {
             ("use crate::wire;\n// crate::store is only mentioned", None),
             ("use crate::store::Key;", Some("shared -> view -> store -> shared")),
             ("use crate::{wire,\n    store};", Some("shared -> view -> store -> shared")),
-            ("struct View(crate::Options);", Some("lib -> view -> lib")),
+            ("struct View(crate::Options);", Some("view -> lib -> view")),
         ] {
             let source = tempfile::tempdir().unwrap();
             std::fs::create_dir(source.path().join("store")).unwrap();

@@ -4,7 +4,7 @@ use super::record::HEADER;
 use super::*;
 
 const SAMPLES: [Suite; 2] = [
-    Suite { arguments: "api", method: "", package: Some("app"), paths: &["app/tests"] },
+    Suite { arguments: "backup", method: "", package: Some("app"), paths: &["app/tests"] },
     Suite { arguments: "cel", method: "", package: Some("base"), paths: &[] },
 ];
 
@@ -22,7 +22,7 @@ impl Checkout {
             ("base/Cargo.toml", "[package]\nname = 'base'"),
             ("base/src/lib.rs", ""),
             (".gitignore", "*.pyc"),
-            ("xtask/results/api.json", ""),
+            ("xtask/results/backup.json", ""),
             (PAGE, &format!("Before.\n{HEADER}| old |\n\nAfter.\n")),
         ] {
             checkout.write(file, content);
@@ -51,10 +51,10 @@ fn only_a_change_of_its_inputs_makes_a_suite_stale() {
         ("README.md", &[][..]),
         ("app/tests/cache.pyc", &[]),
         ("base/tests/new.rs", &[]),
-        ("app/tests/new.rs", &["api"]),
-        ("app/src/new.rs", &["api"]),
-        ("base/src/new.rs", &["api", "cel"]),
-        ("peers/install.py", &["api", "cel"]),
+        ("app/tests/new.rs", &["backup"]),
+        ("app/src/new.rs", &["backup"]),
+        ("base/src/new.rs", &["backup", "cel"]),
+        ("peers/install.py", &["backup", "cel"]),
     ] {
         checkout.write(file, "");
         let mut stale = checkout.stale();
@@ -69,10 +69,13 @@ fn a_failure_is_in_the_table_and_runs_again_after_the_other_suites() {
     let checkout = Checkout::new();
     checkout.write("base/src/lib.rs", "// Changed.");
     run_and_record(checkout.0.path(), &SAMPLES[0], || anyhow::bail!("broken")).unwrap_err();
-    assert_eq!(checkout.stale(), ["cel", "api"]);
+    assert_eq!(checkout.stale(), ["cel", "backup"]);
 
     let page = std::fs::read_to_string(checkout.0.path().join(PAGE)).unwrap();
-    assert!(page.lines().any(|it| it.starts_with("| `api` |") && it.ends_with("| **Failed.** |")), "{page}");
+    assert!(
+        page.lines().any(|it| it.starts_with("| `backup` |") && it.ends_with("| **Failed.** |")),
+        "{page}"
+    );
     assert!(
         page.starts_with("Before.\n") && page.ends_with("\n\nAfter.\n") && !page.contains("| old |"),
         "{page}"
@@ -87,9 +90,9 @@ fn a_run_during_an_edit_counts_for_neither_version() {
         Ok(())
     };
     run_and_record(checkout.0.path(), &SAMPLES[0], edit).unwrap();
-    assert_eq!(checkout.stale(), ["api"]);
+    assert_eq!(checkout.stale(), ["backup"]);
     checkout.write("app/src/lib.rs", "");
-    assert_eq!(checkout.stale(), ["api"]);
+    assert_eq!(checkout.stale(), ["backup"]);
 }
 
 #[test]

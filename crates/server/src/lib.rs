@@ -10,7 +10,7 @@
 //! # use std::sync::Arc;
 //! # use coffer_runtime::{clock::SystemClock, random::SystemRandom};
 //! # use coffer_server::api::{ApiServerConfig, Policy};
-//! # use coffer_server::security::{Security, SecurityConfig};
+//! # use coffer_server::{access::SecurityConfig, security::Security};
 //! # use coffer_auth::pki;
 //! # use coffer_store::embedded::{Embedded, EmbeddedOptions};
 //! # use coffer_types::time::Clock;
@@ -22,7 +22,8 @@
 //! #     clock: clock.clone(), random: random.clone(), metrics: Arc::default(),
 //! #     service_range: Default::default(), writing: Default::default(),
 //! # };
-//! use coffer_server::{api::Foundation, ports::UserInfo, serve::options::Options};
+//! use coffer_auth::ports::UserInfo;
+//! use coffer_server::{api::Foundation, serve::options::Options};
 //! use tower::Service;
 //!
 //! let foundation = Foundation::open(config)?;

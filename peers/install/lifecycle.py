@@ -161,7 +161,7 @@ def install_with_the_defaults() -> None:
 def upgrade_turns_on_the_options() -> None:
     kubectl(f"create secret generic notifications -n coffer --from-literal=tokens={TOKEN}")
     kubectl("label node n1 node-role.kubernetes.io/control-plane=")
-    run(COFFER, "keys", "init", "--resources=secrets", "--prune-delay=1s")
+    run(COFFER, "keys", "init", "--resources=secrets", "--prune-delay=1s", "--no-escrow")
     port = get("endpointslice kubernetes")["ports"][0]["port"]
     OPTIONS["keyAgent"]["apiServerURL"] = f"https://$(HOST_IP):{port}"
     authority = get("secret coffer-webhook -n coffer")["data"]["ca.crt"]

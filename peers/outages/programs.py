@@ -107,7 +107,7 @@ def reset_node(case: Case) -> None:
 def with_key_management(case: Case) -> Case:
     """The case on a cluster of its own, after `coffer keys init`."""
     case = Case(case.name, case.stack, Cluster(case.stack, f"{case.name}-api"))
-    output = case.coffer("keys", "init")
+    output = case.coffer("keys", "init", "--no-escrow")
     assert case.cluster.call("/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default")[0] == 200, output
     return case
 

@@ -25,7 +25,7 @@ const UPGRADE: &str = "dr::upgrade::";
 /// Key rotation: the simulation, a migration of 10,000 Secrets, and kube-apiserver with its reload period.
 pub(crate) fn rotation(choice: &Choice<RotationPart>) -> anyhow::Result<()> {
     let suite = |filter| {
-        install(&["etcd", "etcdctl", "kubectl", "age", "bao", "kms"])?;
+        install(&["etcd", "etcdctl", "kubectl", "age", "bao", "helm", "kms"])?;
         anyhow::Ok(Suite::new("coffer/peers", &[filter])?.env("COFFER_FULL_ROTATION", 1))
     };
     if choice.has(RotationPart::Simulation) {

@@ -33,11 +33,13 @@ pub struct TransformError {
     /// Whether a cipher has tried the key that the value names, and failed: the key differs, or the value is damaged
     /// or belongs to another etcd key.
     pub is_wrong_key: bool,
+    /// Whether a KMS plugin has not provided the value's data key, which says nothing about the value.
+    pub is_kms_failure: bool,
 }
 
 impl TransformError {
     /// Creates an error that no cipher has caused.
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_wrong_key: false }
+        Self { message: message.into(), is_wrong_key: false, is_kms_failure: false }
     }
 }

@@ -25,6 +25,7 @@ pub mod escrow;
 mod health;
 pub mod inspect;
 mod key_file;
+mod kms_health;
 pub mod migrate;
 mod objects;
 mod pages;

@@ -496,12 +496,13 @@ sync:
     secretName: ""
   etcdPrefix: /registry
   # Not replicated. The namespaces of this release are always added; add those of the Active's release if they differ.
-  localNamespaces: [default]
+  # null adds none, and stops an upgrade that would begin to replicate the namespace default.
+  localNamespaces: null
   # Leaves out the admission policy that keeps Jobs from running on the Standby. Without it, they are not replicated.
   skipFence: false
   # The ID of a `coffer sync plan` whose overwrites and deletions you accept. An ID works once.
   approve: ""
-  # A Secret whose key `kubeconfig` selects the Active.
+  # A Secret whose key `kubeconfig` selects the Active. Sites that share a KMS need it, and `assume-same-keys` in extraArgs.
   sourceKubeconfigSecretName: ""
   # For sites without the key manager: a Secret whose key `encryption.yaml` is this cluster's configuration.
   encryptionConfigSecretName: ""

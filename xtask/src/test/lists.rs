@@ -90,6 +90,7 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "rotation::escrow::two_nodes_warn_"),
     ("coffer/peers", "rotation::joining::"),
     // CI follows one new key ID on a real server. The unit tests of keys have the rules for two servers and a pair.
+    ("coffer/peers", "rotation::kms::a_sealed_kms_"),
     ("coffer/peers", "rotation::kms::a_standby_"),
     ("coffer/peers", "rotation::kms::two_servers_"),
     // CI runs the replicator, and the demo of a pair with its rotation and failover. keys/it has the rules.

@@ -1,6 +1,9 @@
 //! `coffer keys export`, `recover` and `doctor` on `coffer up`.
 
-use coffer_sim::peers::{Process, run};
+use std::path::Path;
+
+use coffer_sim::pages;
+use coffer_sim::peers::{Process, run, until};
 use rustix::process::Signal;
 
 use super::fixture::coffer;
@@ -70,6 +73,97 @@ fn an_export_outlives_its_node_and_recovers_a_backup_from_before_the_first_rotat
     );
     check(&format!("{recover} --export down.age"), 1, "add --identity");
     check(&format!("{recover} --export down.age --identity identity"), 0, "decrypts every encrypted value");
+}
+
+/// The `coffer` commands of the `sh` block at `index` in the standalone guide's section on backups.
+fn guide(index: usize) -> Vec<String> {
+    let page = std::fs::read_to_string(pages::path("docs/server/standalone.md")).expect("the guide");
+    let section = page.split("\n## ").find(|section| section.starts_with("Back up")).expect("the section");
+    let block = section.split("```sh\n").nth(index + 1).and_then(|rest| rest.split("```").next());
+    let commands = block.expect("a block").lines().filter_map(|line| line.strip_prefix("coffer "));
+    commands.map(|line| line.replace(r#""$(age-keygen -y identity.txt)""#, RECIPIENT)).collect()
+}
+
+fn start(at: &Path, line: &str) -> Process {
+    let mut up = Process::start("up", coffer(at).args(line.split(' ')).arg("--listen=127.0.0.1:0"), at);
+    let is_up = |up: &Process| up.log().contains("is up");
+    until("the server", || (is_up(&up) || up.ended().is_some()).then_some(()));
+    assert!(is_up(&up), "{}", up.log());
+    up
+}
+
+#[track_caller]
+fn shown(at: &Path, line: &str, code: i32) -> String {
+    let ran = run(coffer(at).env("KUBECONFIG", "coffer-data/kubeconfig").args(line.split(' ')));
+    assert_eq!(ran.code, code, "{line}: {ran:?}");
+    ran.stdout + &ran.stderr
+}
+
+#[test]
+fn the_standalone_guide_restores_a_backup_from_after_three_rotations() {
+    let machines = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let [old, new] = machines.each_ref().map(|machine| machine.path());
+    let [up, rotate, save] = <[String; 3]>::try_from([guide(0), guide(1)].concat()).expect("three commands");
+
+    let mut server = start(old, "up");
+    std::fs::write(old.join(".env"), "PASSWORD=example\n").expect("written");
+    shown(old, "import secret/db", 0);
+    let saved = std::fs::read(old.join("coffer-data/encryption.yaml")).expect("the keys");
+    for line in [&rotate, "keys init"] {
+        assert!(shown(old, line, 1).contains("create an identity with age-keygen and save it"));
+    }
+    assert!(saved == std::fs::read(old.join("coffer-data/encryption.yaml")).expect("the keys"));
+    server.terminate();
+    server.wait();
+
+    std::fs::remove_file(old.join("up.log")).expect("a log");
+    let _server = start(old, &up);
+    let statuses = [(); 3].map(|()| shown(old, &rotate, 0));
+    assert!(statuses[2].contains("key_3") && !statuses[2].contains("Next rotation"), "{}", statuses[2]);
+    shown(old, &save, 0);
+
+    std::fs::copy(old.join("backup.snapshot"), new.join("backup.snapshot")).expect("copied");
+    std::fs::write(new.join("identity.txt"), IDENTITY).expect("written");
+    let [restore, recover, up] = <[String; 3]>::try_from(guide(2)).expect("three commands");
+    shown(new, &restore, 0);
+    shown(new, &recover, 0);
+    let _restored = start(new, &up);
+    assert!(shown(new, "run --env-from secret/db -- /usr/bin/printenv PASSWORD", 0).contains("example"));
+}
+
+#[test]
+fn without_escrow_only_an_emergency_a_waiver_or_an_existing_schedule_rotates() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let at = directory.path();
+    let _server = start(at, "up");
+
+    assert!(shown(at, "keys rotate --dry-run", 0).contains("there is no escrow"));
+    let status = shown(at, "keys rotate --emergency --wait", 0);
+    assert!(status.contains("backups may need") && !status.contains("Next rotation"), "{status}");
+    shown(at, "keys rotate", 1);
+    shown(at, "keys rotate --no-escrow --wait", 0);
+
+    shown(at, "keys init --keep 3", 0);
+    shown(at, "keys init --rotation-interval 168h", 1);
+    shown(at, "keys init --rotation-interval 168h --no-escrow", 0);
+    assert!(shown(at, "keys rotate --wait", 0).contains("Next rotation"));
+    shown(at, "keys init --rotation-interval 24h", 0);
+}
+
+#[test]
+fn an_audit_notices_the_end_of_a_snapshot() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let whole = std::fs::read(pages::path("crates/store/tests/golden/few-records.db")).expect("a snapshot");
+    let audit = |content: &[u8], code| {
+        std::fs::write(directory.path().join("etcd.db"), content).expect("written");
+        let ran = run(coffer(directory.path()).args(["audit", "--snapshot=etcd.db"]));
+        assert_eq!(ran.code, code, "{ran:?}");
+        ran.stdout + &ran.stderr
+    };
+
+    assert!(!audit(&whole, 0).contains("SHA-256"));
+    assert!(audit(&whole[..whole.len() - 32], 0).contains("none was checked"));
+    assert!(audit(&whole[..whole.len() - 7], 3).contains("damaged"));
 }
 
 /// Each fixture is an etcd snapshot with one Secret, and an escrow of version 1 in one of its two locations.

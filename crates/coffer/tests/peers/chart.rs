@@ -48,11 +48,11 @@ fn documents(text: &str) -> Vec<Value> {
     parsed.collect()
 }
 
-fn render(flags: &str) -> Vec<Value> {
+pub(crate) fn render(flags: &str) -> Vec<Value> {
     documents(&succeeds(template(flags)))
 }
 
-fn find<'a>(objects: &'a [Value], kind: &str, name: &str) -> &'a Value {
+pub(crate) fn find<'a>(objects: &'a [Value], kind: &str, name: &str) -> &'a Value {
     let found = objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == name);
     found.unwrap_or_else(|| panic!("there is no {kind} {name}"))
 }
@@ -61,7 +61,7 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn arguments(workload: &Value) -> Vec<&str> {
+pub(crate) fn arguments(workload: &Value) -> Vec<&str> {
     items(&workload["spec"]["template"]["spec"]["containers"][0]["args"])
         .iter()
         .filter_map(Value::as_str)

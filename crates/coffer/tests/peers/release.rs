@@ -123,7 +123,10 @@ fn keys_are_rotated(releases: &[Archive]) {
         let before = values();
 
         for (command, keys) in release.key_commands {
-            let output = release.run(&format!("keys {command} --wait -o name"));
+            // A release that has set up rotation has a schedule, which goes on without escrow.
+            let has_schedule = recorded.online.get("keys history").is_some_and(|(code, _)| *code == 0);
+            let waiver = if *command == "rotate" && !has_schedule { " --no-escrow" } else { "" };
+            let output = release.run(&format!("keys {command}{waiver} --wait -o name"));
             let keys = keys.replace(' ', "\n") + "\n";
             assert_eq!((output.code, output.stdout), (0, keys), "{}{}", output.stderr, server.log());
         }

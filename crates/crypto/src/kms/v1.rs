@@ -90,7 +90,7 @@ impl KmsV1 {
             }
         }
 
-        let key = self.service.decrypt(encrypted).map_err(|error| Failure::new(error.text))?;
+        let key = self.service.decrypt(encrypted).map_err(|error| Failure::of_kms(error.text))?;
         let key = DataKey::new(&key, &self.random).map_err(|error| Failure::new(error.to_string()))?;
         Ok(self.cache_data_key(cache_key, key))
     }

@@ -256,7 +256,7 @@ impl KmsV2 {
             .parts
             .service
             .decrypt(&uid, &encrypted)
-            .map_err(|error| Failure::new(format!("failed to decrypt DEK, error: {error}")))?;
+            .map_err(|error| Failure::of_kms(format!("failed to decrypt DEK, error: {error}")))?;
 
         let key = DataKey::new(source.source_type, &plaintext, &self.parts.random).map_err(Failure::new)?;
         let decrypted = Arc::new(DecryptedSource { key, key_id_hash: key_id_hash(&source.key_id) });
@@ -300,7 +300,7 @@ impl Layer for KmsV2 {
     fn open(&self, stored: &[u8], context: &[u8]) -> Result<Plain, Failure> {
         let object = EncryptedObject::decode(stored).map_err(|error| Failure::new(error.to_string()))?;
         // As upstream, reads fail until there is a write key, which also decides whether a value is stale.
-        let write_key = self.write_key().ok_or_else(|| Failure::new(NO_WRITE_KEY))?;
+        let write_key = self.write_key().ok_or_else(|| Failure::of_kms(NO_WRITE_KEY))?;
         let decrypted = self.decrypt_source(&object.source)?;
         let plain = decrypted.key.open(object.data, context)?;
         self.parts.observer.key_used(Direction::FromStorage, &self.parts.name, &decrypted.key_id_hash);

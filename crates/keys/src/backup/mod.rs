@@ -111,6 +111,11 @@ impl Backup {
         }
     }
 
+    /// Whether this is a database of etcd without a hash: a member's own file, or a snapshot that has lost its end.
+    pub fn lacks_hash(&self) -> bool {
+        matches!(&self.0, Source::Etcd(file) if !file.has_hash())
+    }
+
     /// Audits everything below the auditor's prefix. `hash` and `progress` apply to etcd snapshots.
     ///
     /// # Errors

@@ -120,6 +120,9 @@ pub struct MarkerStatus {
     pub source: Option<Keyring>,
     /// The namespaces that are not replicated.
     pub local_namespaces: Vec<String>,
+    /// The names of the ConfigMaps that the preset replicates in no namespace.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub local_config_maps: Vec<String>,
     /// Why the replicator does not, or soon will not, copy some values.
     pub problem: Option<Problem>,
 }
@@ -128,6 +131,8 @@ pub struct MarkerStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StandbyReport {
+    /// The UID of the Standby's `kube-system` namespace; empty up to 0.1.2.
+    pub cluster: String,
     /// The Standby's keys.
     pub keyring: Keyring,
     /// The time of the report on the Standby's clock, in RFC 3339.

@@ -7,7 +7,8 @@ use coffer_types::time::Timestamp;
 use super::agent::Metrics;
 use super::deadline::{KEY_LIST_TIMEOUT, TIMEOUT_CODE, within};
 use super::kinds::{get_request, list};
-use super::status::Condition;
+use super::status::{Condition, KMS_HEALTHY};
+use crate::kms_health::{self, KmsHealth};
 
 /// The start time that a process reports can move by a second when the clock is adjusted.
 const START_TOLERANCE_MICROS: u64 = 2_000_000;
@@ -19,13 +20,18 @@ const RECOVER: &str = "give the servers the file that coffer keys recover writes
 /// `Reconciled` if the API server cannot list its objects, or started after the status was written. Returns a message
 /// if the status may be outdated.
 ///
-/// `servers` are the start times of the server processes that the manager knew when it wrote the status.
+/// `servers` are the start times of the server processes that the manager knew when it wrote the status. With
+/// `has_kms`, the server's check of its plugins is read too, since the status can be minutes old.
 pub(super) async fn verify_conditions(
     api: &Api,
     conditions: &mut Vec<Condition>,
     servers: Option<&[i64]>,
+    has_kms: bool,
     now: Timestamp,
 ) -> Option<String> {
+    if has_kms {
+        verify_kms(api, conditions, now).await;
+    }
     if conditions.iter().any(|condition| condition.kind == "Reconciled" && condition.status == "False") {
         return None;
     }
@@ -45,8 +51,11 @@ pub(super) async fn verify_conditions(
 
     // First check: the server can list the resources that the manager and the agents need for a repair.
     if let Some((code, failure)) = failing_list(api).await {
-        let message =
-            format!("{failure}; if etcd was restored and this lasts, delete nothing, and {RECOVER}");
+        let message = if has_kms {
+            format!("{failure}; delete nothing, and check that the KMS works and has every key in use")
+        } else {
+            format!("{failure}; if etcd was restored and this lasts, delete nothing, and {RECOVER}")
+        };
         // kube-apiserver responds with 429 until it has filled its cache, which one unreadable value prevents.
         replace(if code == 500 { "False" } else { "Unknown" }, "SecretsUnreadable", message);
         return None;
@@ -70,11 +79,38 @@ pub(super) async fn verify_conditions(
     Some(message)
 }
 
+/// Replaces the condition `KMSHealthy` if the server that responds does not confirm it. A stored failure stays,
+/// because it may be that of another server.
+async fn verify_kms(api: &Api, conditions: &mut Vec<Condition>, now: Timestamp) {
+    if conditions.iter().any(|condition| condition.kind == KMS_HEALTHY && condition.status == "False") {
+        return;
+    }
+    let (status, reason, message) = match KmsHealth::read(api.client(), &SystemClock::new()).await {
+        Ok(KmsHealth::Works | KmsHealth::Absent) => return,
+        Ok(KmsHealth::Fails) => {
+            ("False", "KMSUnavailable", format!("the API server's KMS does not work; {}", kms_health::REMEDY))
+        }
+        Err(error) => ("Unknown", "KMSUnchecked", format!("the KMS was not checked: {error}")),
+    };
+
+    conditions.retain(|condition| condition.kind != KMS_HEALTHY);
+    conditions.push(Condition {
+        kind: KMS_HEALTHY.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message,
+        last_transition_time: now,
+    });
+}
+
 /// Detects, in a cluster without rotation, that etcd may have been restored to a time before `coffer keys init`, so
 /// that the servers lack its keys. Returns the failure and its remedy.
 pub async fn orphaned_file(api: &Api) -> Option<(String, String)> {
     let (_, failure) =
         failing_list(api).await.filter(|(code, _)| matches!(*code, 429 | 500 | TIMEOUT_CODE))?;
+    if KmsHealth::read(api.client(), &SystemClock::new()).await == Ok(KmsHealth::Fails) {
+        return Some((format!("the KMS does not work, and {failure}"), kms_health::REMEDY.to_owned()));
+    }
     let remedy = format!(
         "if etcd was restored to before coffer keys init, delete nothing: run that command again, which brings \
          the old keys back, or {RECOVER}"

@@ -108,7 +108,7 @@ spec:
                 type: array
                 minItems: 1
                 items: {type: string}
-              rotationInterval: {type: string, description: The time between rotations. At least 1h.}
+              rotationInterval: {type: string, description: The time between rotations. At least 1h; 0s for no schedule.}
               keyStrategy: {type: string, enum: [random, deterministic], default: random}
               keepRevisions: {type: integer, minimum: 1, default: 8, description: The number of newest keys that stay even when unused.}
               pruneDelay: {type: string, default: 1m, description: The time between the two audits that must find a key unused.}
@@ -127,7 +127,7 @@ spec:
                   replicationGroupID: {type: string, description: Must be equal on both sites.}
                   dimension: {type: string, default: default, description: The lineage of keys. Change it together with the root.}
                   derivationAlgorithm: {type: string, default: hkdf-sha512-v1, description: hkdf-sha512-v1 or hkdf-sha256-v1.}
-                  activationPolicy: {type: string, enum: [timed-approval, manual, ready-approval], default: timed-approval}
+                  activationPolicy: {type: string, enum: [timed-approval, manual, ready-approval], description: Defaults to timed-approval until a Standby has reported and to ready-approval from then on.}
                   approvalDelay: {type: string, default: 30m}
                   rootSecretRef:
                     type: object

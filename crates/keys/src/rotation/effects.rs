@@ -11,7 +11,7 @@ use super::agent::shows_kms;
 use super::kinds::{Config, get_request};
 use super::layout::{KeyId, Plan, Rule, managed};
 use super::machine::{Policy, Strategy};
-use super::report::escrow_recipients;
+use super::saved_keys::has_escrow;
 use super::spec::{Spec, format_millis};
 use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
 
@@ -46,11 +46,7 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
 
     // The remaining effects are those of a rotation, which first settings, a new lineage or a new resource start.
     let old_policy = current.as_ref().and_then(|config| config.spec.policy(false).ok());
-    // The lineage identifies how keys are created: randomly, or derived for some group and dimension.
-    let starts_rotation = old_policy.is_none_or(|old| {
-        old.lineage != policy.lineage || policy.resources.iter().any(|name| !old.resources.contains(name))
-    });
-    if !starts_rotation || policy.strategy == Strategy::Plaintext {
+    if !policy.starts_rotation_after(old_policy.as_ref()) || policy.strategy == Strategy::Plaintext {
         return Ok(lines);
     }
 
@@ -77,11 +73,7 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
     lines.extend(describe_rotation(&spec, &policy, rules));
 
     // Random keys cannot be derived again, so without an escrow they are lost with the nodes.
-    let has_escrow = match &current {
-        Some(config) => !escrow_recipients(config).is_empty(),
-        None => !escrows.is_empty(),
-    };
-    if policy.strategy == Strategy::Random && !has_escrow {
+    if policy.strategy == Strategy::Random && !has_escrow(current.as_ref(), &escrows) {
         lines.push("Make new backups depend on keys that only the nodes have, unless the agents have an --escrow-recipient.".to_owned());
     }
     Ok(lines)
@@ -107,12 +99,15 @@ fn describe_changes(path: &str, old: &Json, new: &Json, lines: &mut Vec<String>)
 }
 
 fn describe_rotation(spec: &Spec, policy: &Policy, rules: Option<&[Rule]>) -> Vec<String> {
-    let interval = format_millis(policy.interval.as_secs().saturating_mul(1000));
+    let when = match policy.interval {
+        Some(interval) => format!("now and every {}", format_millis(interval.as_secs().saturating_mul(1000))),
+        None => "now".to_owned(),
+    };
     let mut lines = vec![
         "Rewrite each node's encryption file without its comments, and keep its keys and earlier versions next to it.".to_owned(),
         match policy.strategy {
-            Strategy::Random => format!("Generate an aesgcm key now and every {interval}, in a Secret of kube-system."),
-            _ => format!("Derive an aesgcm key now and every {interval}, in a Secret of kube-system; a Standby follows its Active."),
+            Strategy::Random => format!("Generate an aesgcm key {when}, in a Secret of kube-system."),
+            _ => format!("Derive an aesgcm key {when}, in a Secret of kube-system; a Standby follows its Active."),
         },
     ];
 

@@ -80,6 +80,11 @@ impl Config {
         distinct(selected.iter().chain(&self.status.rotation.loaded_resources))
     }
 
+    /// Whether some node's file has a KMS plugin.
+    pub(super) fn has_kms(&self) -> bool {
+        self.spec.follows_kms() || self.nodes().iter().any(|(_, report)| report.has_kms())
+    }
+
     pub(super) fn uid(&self) -> &str {
         text(&self.object, "/metadata/uid")
     }

@@ -34,7 +34,9 @@ mod material;
 pub mod recover;
 pub mod report;
 pub mod role;
+pub mod saved_keys;
 mod spec;
+pub mod standby_proof;
 mod status;
 
 pub use crate::error::Error;
@@ -42,4 +44,5 @@ pub use changes::crds_installed;
 pub use identity::Identity;
 pub use kinds::{CRDS, ROOT_SECRET};
 pub use material::generate;
+pub(crate) use status::KMS_HEALTHY;
 pub use status::{Condition, DeployState, HistoryEntry};

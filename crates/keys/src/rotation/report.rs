@@ -17,6 +17,7 @@ use super::spec::format_millis;
 use super::status::{
     Condition, DeployState, HistoryEntry, NodeKey, NodeStatus, STALE_AFTER, Status, is_recent,
 };
+use crate::audit;
 use crate::health::Health;
 
 /// The annotation with the check values of the keys that `coffer keys export` has saved, as a JSON array.
@@ -113,6 +114,27 @@ pub struct Report {
     /// The start times of the server processes that the status describes, if its manager records them.
     #[serde(skip)]
     servers: Option<Vec<i64>>,
+    #[serde(skip)]
+    has_kms: bool,
+}
+
+/// The conclusion of a [`Report`], which `coffer keys status`, the console and the metrics all show.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verdict {
+    /// The worst of the conditions, the phase and the age of the status.
+    pub health: Health,
+    /// Whether the keys are healthy, and the manager is on its way to another write key.
+    pub rotating: bool,
+    /// What a person should know besides the conditions.
+    pub warnings: Vec<String>,
+}
+
+impl Verdict {
+    /// Whether an audit has found only values that the rotation is about to rewrite.
+    pub fn explains(&self, audit: &audit::Report) -> bool {
+        let is_readable = |finding: &audit::Finding| finding.problem == audit::Problem::Plaintext;
+        self.rotating && !audit.clean && audit.findings.iter().all(is_readable)
+    }
 }
 
 /// The settings and measurements of derived keys.
@@ -212,10 +234,11 @@ pub struct Preview {
 
 /// Reads the report. Returns `None` if rotation is not set up.
 pub async fn status(api: &Api) -> Result<Option<Report>, Error> {
-    let mut report = match Config::get(api).await {
+    let config = match Config::get(api).await {
         Err(Error::NotConfigured) => return Ok(None),
-        config => Report::of(&config?),
+        config => config?,
     };
+    let mut report = Report::of(&config, &config.status);
 
     // The caller may lack access to the marker. The manager's role is then all that is known.
     if matches!(report.phase, Phase::Idle | Phase::Paused | Phase::Blocked | Phase::AwaitingApproval)
@@ -234,11 +257,11 @@ pub(crate) async fn kms_writers(api: &Api, now: Timestamp) -> Option<Writers> {
 }
 
 impl Report {
-    /// Builds the output of `coffer keys status` from the EtcdEncryptionConfig.
-    fn of(config: &Config) -> Self {
-        let Config { spec, status, .. } = config;
+    /// Builds the output of `coffer keys status` from the EtcdEncryptionConfig and its latest status.
+    pub(super) fn of(config: &Config, status: &Status) -> Self {
+        let spec = &config.spec;
         let state = &status.rotation;
-        let policy = spec.policy(config.paused()).ok();
+        let policy = spec.policy_of_site(config.paused(), status.standby_has_reported).ok();
         // A user's request is pending until the manager has recorded its ID in the status.
         let pending_request = config.request().map(|(id, _)| id.to_owned()).filter(|id| *id != state.request);
 
@@ -268,7 +291,7 @@ impl Report {
             keep_revisions: spec.keep_revisions,
             resources: config.resources(),
             last_rotation: state.rotated_at,
-            next_rotation: scheduled.and_then(|policy| state.rotated_at?.checked_add(policy.interval).ok()),
+            next_rotation: scheduled.and_then(|policy| state.rotated_at?.checked_add(policy.interval?).ok()),
             deterministic: pairing(config, policy.map(|policy| policy.strategy)),
             kms: spec.follows_kms().then(|| status.kms.clone().unwrap_or_default()),
             nodes: nodes(config),
@@ -289,6 +312,7 @@ impl Report {
             rejection: state.rejection.clone(),
             rollback: state.rollback(),
             servers: status.server_starts.clone(),
+            has_kms: config.has_kms(),
         }
     }
 
@@ -297,7 +321,7 @@ impl Report {
     /// The server's metrics are large. Unless `always`, they are read only for an idle manager.
     pub async fn confirm(&mut self, api: &Api, now: Timestamp, always: bool) {
         let servers = self.servers.as_deref().filter(|_| always || self.phase == Phase::Idle);
-        if let Some(message) = verify_conditions(api, &mut self.conditions, servers, now).await
+        if let Some(message) = verify_conditions(api, &mut self.conditions, servers, self.has_kms, now).await
             && self.phase == Phase::Idle
         {
             self.phase = Phase::Pending;
@@ -347,14 +371,23 @@ impl Report {
     }
 
     /// Evaluates the conditions, the phase and the age of the status.
-    pub fn health(&self, now: Timestamp) -> Health {
+    pub fn verdict(&self, now: Timestamp) -> Verdict {
         let has = |status: &str| self.conditions.iter().any(|condition| condition.status == status);
-        match self.phase {
+        let health = match self.phase {
             _ if has("False") => Health::Failed,
             _ if has("Unknown") || !self.is_current(now) => Health::Unknown,
             Phase::Pending => Health::Pending,
             _ => Health::Healthy,
+        };
+        let is_at_rest = matches!(self.phase, Phase::Idle | Phase::Paused | Phase::Blocked);
+
+        let mut warnings = self.warnings.clone();
+        if !self.is_current(now) {
+            warnings.push(
+                "no manager has reported in the last 5 minutes; start one with: coffer keys run".to_owned(),
+            );
         }
+        Verdict { health, rotating: health == Health::Healthy && !is_at_rest, warnings }
     }
 
     /// Previews the next rotation, or a rollback to a revision.
@@ -409,7 +442,7 @@ fn pairing(config: &Config, strategy: Option<Strategy>) -> Option<Pairing> {
         dimension: settings.dimension.clone(),
         root_secret: settings.root_secret().to_owned(),
         root_check_value: config.status.keyring.root_check_value.clone(),
-        activation_policy: settings.activation_policy.clone(),
+        activation_policy: settings.activation_policy(config.status.standby_has_reported).to_owned(),
         approval_delay: delay.map(|_| settings.approval_delay.clone()),
         approval_at: unapproved.and_then(|target| target.added_at?.checked_add(delay?).ok()),
         preparation: state.preparation_millis.map(format_millis),
@@ -472,6 +505,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_healthy_rotation_explains_an_audit_and_only_its_readable_values() {
+        let now = Timestamp::UNIX_EPOCH;
+        for (phase, condition, problem, expected) in [
+            (Phase::Migrating, "True", None, true),
+            (Phase::Promoting, "True", Some(audit::Problem::Plaintext), true),
+            (Phase::Migrating, "True", Some(audit::Problem::Misplaced), false),
+            (Phase::Migrating, "False", None, false),
+            (Phase::Paused, "True", None, false),
+            (Phase::Idle, "True", None, false),
+        ] {
+            let conditions = vec![Condition { status: condition.to_owned(), ..Condition::default() }];
+            let status = Status { phase, conditions, observed_at: Some(now), ..Status::default() };
+            let config = Config { object: json!({}), spec: Spec::default(), status };
+            let findings = Vec::from_iter(problem.map(|problem| {
+                json!({"etcdKey": "", "problem": problem, "resource": "", "name": "", "provider": "", "key": "", "reason": ""})
+            }));
+            let found =
+                json!({"revision": 1, "opened": true, "clean": false, "copies": [], "findings": findings});
+            let found = audit::Report::deserialize(found).expect("a report");
+
+            let verdict = Report::of(&config, &config.status).verdict(now);
+            assert_eq!(verdict.explains(&found), expected, "{phase:?} {condition} {problem:?}");
+        }
+    }
+
+    #[test]
     fn a_garbled_request_or_report_does_not_hide_the_rest() {
         for request in ["", "--", "rollback/x/1"] {
             let reports = json!({
@@ -482,7 +541,8 @@ mod tests {
                 "metadata": {"annotations": {"coffer.dev/request": request}},
                 "status": {"deployStatus": reports},
             });
-            let report = Report::of(&Config { object, spec: Spec::default(), status: Status::default() });
+            let config = Config { object, spec: Spec::default(), status: Status::default() };
+            let report = Report::of(&config, &config.status);
             let states: Vec<DeployState> = report.nodes.iter().map(|node| node.state).collect();
             assert_eq!(states, [DeployState::Success, DeployState::Processing]);
             assert_eq!(report.pending_request, None);

@@ -64,7 +64,8 @@ pub(super) struct Deterministic {
     pub(super) dimension: String,
     pub(super) derivation_algorithm: String,
     root_secret_ref: Json,
-    pub(super) activation_policy: String,
+    /// Defaults to timed approval until a Standby has reported, and to ready approval from then on.
+    activation_policy: Option<String>,
     pub(super) approval_delay: String,
 }
 
@@ -75,7 +76,7 @@ impl Default for Deterministic {
             dimension: "default".into(),
             derivation_algorithm: "hkdf-sha512-v1".into(),
             root_secret_ref: Json::Null,
-            activation_policy: "timed-approval".into(),
+            activation_policy: None,
             approval_delay: "30m".into(),
         }
     }
@@ -107,8 +108,17 @@ impl Spec {
 
     /// Validates the spec and converts it for the state machine. The error names the field and the broken rule.
     pub(super) fn policy(&self, paused: bool) -> Result<Policy, String> {
-        let interval = parse_duration("rotationInterval", &self.rotation_interval)?;
-        require(SHORTEST_INTERVAL <= interval, "rotationInterval: must be at least 1h")?;
+        self.policy_of_site(paused, false)
+    }
+
+    /// As [`Self::policy`], with the default approval of a site whose Standby has or has not reported.
+    pub(super) fn policy_of_site(&self, paused: bool, standby_has_reported: bool) -> Result<Policy, String> {
+        let interval = Some(parse_duration("rotationInterval", &self.rotation_interval)?)
+            .filter(|interval| !interval.is_zero());
+        require(
+            interval.is_none_or(|interval| SHORTEST_INTERVAL <= interval),
+            "rotationInterval: must be at least 1h, or 0s for no schedule",
+        )?;
         require(1 <= self.keep_revisions, "keepRevisions: must be at least 1")?;
         self.check_resources()?;
 
@@ -118,7 +128,7 @@ impl Spec {
             // The KMS follower ignores the strategy. It reads only the pause and the prune delay.
             ("kms", None) => (Strategy::Random, "kms".to_owned()),
             ("aesgcm", Some(settings)) => (
-                Strategy::Deterministic(settings.approval(interval)?),
+                Strategy::Deterministic(settings.approval(interval, standby_has_reported)?),
                 format!("{:?}/{:?}", settings.group, settings.dimension),
             ),
             _ => {
@@ -174,9 +184,15 @@ impl Deterministic {
         self.root_secret_ref["name"].as_str().filter(|name| !name.is_empty()).unwrap_or(ROOT_SECRET)
     }
 
+    /// The name of the policy that is in effect.
+    pub(super) fn activation_policy(&self, standby_has_reported: bool) -> &str {
+        let default = if standby_has_reported { "ready-approval" } else { "timed-approval" };
+        self.activation_policy.as_deref().unwrap_or(default)
+    }
+
     /// Validates the settings of derived keys, and returns how a new key is approved. `interval` is the time between
     /// rotations.
-    fn approval(&self, interval: Duration) -> Result<Approval, String> {
+    fn approval(&self, interval: Option<Duration>, standby_has_reported: bool) -> Result<Approval, String> {
         for (field, value, longest) in
             [("replicationGroupID", &self.group, 253), ("dimension", &self.dimension, 63)]
         {
@@ -192,11 +208,12 @@ impl Deterministic {
         }
 
         let delay = parse_duration("deterministic.approvalDelay", &self.approval_delay)?;
-        match self.activation_policy.as_str() {
-            "timed-approval" => {
-                require(delay < interval, "deterministic.approvalDelay: must be below rotationInterval")
-                    .map(|()| Approval::Timed(delay))
-            }
+        match self.activation_policy(standby_has_reported) {
+            "timed-approval" => require(
+                interval.is_none_or(|interval| delay < interval),
+                "deterministic.approvalDelay: must be below rotationInterval",
+            )
+            .map(|()| Approval::Timed(delay)),
             "manual" => Ok(Approval::Manual),
             "ready-approval" => Ok(Approval::Ready),
             _ => Err("spec.deterministic.activationPolicy: must be timed-approval, manual or ready-approval"

@@ -51,6 +51,8 @@ pub(super) struct Status {
     pub(super) history: Vec<HistoryEntry>,
     /// The key IDs of the KMS, while the manager follows one.
     pub(super) kms: Option<Kms>,
+    /// Whether this site has a report of a Standby, even an old one.
+    pub(super) standby_has_reported: bool,
     /// The hash of the KMS key ID of the last successful migration.
     pub(super) migrated_key_id_hash: String,
 }
@@ -116,6 +118,9 @@ impl Migration {
             Some(MigrationFailure { reason: problem.reason.to_owned(), message: problem.message.clone() });
     }
 }
+
+/// The type of the condition that says whether the API servers' KMS plugins work. Only a site with a plugin has it.
+pub(crate) const KMS_HEALTHY: &str = "KMSHealthy";
 
 /// One aspect of the manager's health. `True` is always the healthy status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,6 +233,8 @@ pub(super) struct Evidence {
     pub(super) known: Vec<KeyId>,
     /// The key with which the server writes through each KMS v2 plugin.
     pub(super) plugin_keys: Vec<PluginKey>,
+    /// Whether the server's check of its KMS plugins passes; `None` without a plugin, or without a result.
+    pub(super) kms_works: Option<bool>,
 }
 
 impl NodeStatus {
@@ -249,6 +256,11 @@ impl NodeStatus {
     pub(super) fn local_keys(&self) -> impl Iterator<Item = &KeyId> {
         let keys = self.known().iter().chain(self.rules.iter().flat_map(|rule| &rule.keys));
         keys.filter(|key| !key.check_value.is_empty())
+    }
+
+    /// Whether the file has a KMS plugin.
+    pub(super) fn has_kms(&self) -> bool {
+        self.rules.iter().flat_map(|rule| &rule.keys).any(KeyId::is_kms)
     }
 
     /// The write keys of the file.

@@ -19,6 +19,7 @@ use super::gate::Gate;
 use super::readability::Readability;
 use super::rules::BUNDLES;
 use super::{Error, KeyProof, Link, Rules, Side, printable, volumes};
+use crate::health::Health;
 use crate::pair::Problem;
 
 /// How many keys a [`Finding`] lists.
@@ -196,6 +197,16 @@ impl Differences {
         ]
     }
 
+    /// Returns the verdict. It is unknown if the Standby's keys are only assumed, and its API server has not allowed the
+    /// reads that would prove them.
+    pub fn health(&self) -> Health {
+        match self.consistent {
+            false => Health::Failed,
+            true if !self.keys_verified && self.readability.caveat().is_some() => Health::Unknown,
+            true => Health::Healthy,
+        }
+    }
+
     /// Returns [`Self::findings`], followed by the orphaned objects and the conflicting Services.
     pub fn all_findings(&self) -> impl Iterator<Item = (&'static str, &Finding)> {
         self.findings().into_iter().chain([("orphaned", &self.orphaned), ("conflicting", &self.conflicting)])
@@ -363,7 +374,11 @@ impl fmt::Display for Differences {
         }
         self.left_out.iter().chain(&self.advice()).try_for_each(|message| writeln!(out, "{message}"))?;
 
-        let verdict = if self.consistent { "Consistent" } else { "Not consistent" };
+        let verdict = match self.health() {
+            Health::Healthy => "Consistent",
+            Health::Failed => "Not consistent",
+            Health::Pending | Health::Unknown => "Equal, but not proven readable",
+        };
         writeln!(
             out,
             "{verdict}: compared {} keys at source revision {}.",

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use coffer_runtime::api::{Api, CONFIG_MAPS, NAMESPACES, ObjectKey};
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, NAMESPACES, ObjectKey};
 use coffer_runtime::lease::{DEFAULT_TIMES, Election, ElectionConfig, Ended};
 use coffer_runtime::outage::Cause;
 use coffer_types::time::{Timestamp, rfc3339};
@@ -15,6 +15,7 @@ use super::checkpoint::{cluster_id, is_target_full};
 use super::promotion::Promotion;
 use super::{Error, KeyProof, Link, Replicator, Rules, Side, kms_probe, load_rules, surplus};
 use crate::pair::{self, KmsReport, MarkerStatus, Problem, Reason, StandbyReport};
+use crate::rotation::KMS_HEALTHY;
 use crate::rotation::report as rotation;
 use crate::rotation::report::Report;
 
@@ -25,6 +26,12 @@ const HEARTBEAT: Duration = Duration::from_secs(30);
 const RULES_INTERVAL: u32 = 5;
 /// How long a node of the Standby may be unhealthy before the Active is notified. A restart takes less.
 const NODE_TOLERANCE: Duration = Duration::from_secs(120);
+
+/// How long the report of one Standby keeps another from starting.
+const REPORT_VALIDITY: Duration = Duration::from_secs(300);
+/// The deadline for the first report, after which a known Standby replicates without it.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
+const SOURCE_FLAGS: &str = "--source-kubeconfig and --source-etcd-servers";
 
 /// The parts of the report to the Active that background tasks read from the Standby's API server.
 #[derive(Default)]
@@ -89,8 +96,12 @@ impl Standby<'_> {
         tracing::info!("Acquired leader lease");
         self.require_unpromoted().await?;
         let start = self.replicator.prepare().await?;
+        let assumes_keys = matches!(self.replicator.link.proof, KeyProof::Assumed);
+        if let Some(active) = self.active.as_ref().filter(|_| assumes_keys) {
+            self.register(active).await?;
+        }
         self.mark().await?;
-        if matches!(self.replicator.link.proof, KeyProof::Assumed) {
+        if assumes_keys {
             // The Standby gets an empty report of its own (`NO_REPORT`), which outlasts even a promotion by hand.
             publish(&self.api, pair::REPORT, Some(json!({}))).await?;
         }
@@ -100,6 +111,54 @@ impl Standby<'_> {
             error = self.keep_marker() => Err(error),
             never = self.keep_report() => match never {},
         }
+    }
+
+    /// Makes sure that the Active knows of this Standby before any value is copied unchecked, because only then do its
+    /// migrations wait for this site's KMS. An outage of its API server does not stop a Standby that it knows.
+    async fn register(&self, active: &Api) -> Result<(), Error> {
+        let link = &self.replicator.link;
+        let result = tokio::select! {
+            biased;
+            result = self.send_first_report(active) => result,
+            () = link.clock.sleep(REGISTRATION_TIMEOUT) => Err(ApiError::unreachable("no response").into()),
+        };
+        let Err(Error::Api(error)) = result else { return result };
+
+        let report = link.key(&format!("configmaps/{}/{}", pair::NAMESPACE, pair::REPORT));
+        if !matches!(error.code, 401 | 403) && link.get(Side::Source, report).await?.is_some() {
+            return Ok(());
+        }
+        let message = format!("cannot report to the Active through --source-kubeconfig: {error}");
+        Err(ApiError { message, ..error }.into())
+    }
+
+    /// Writes a report unless this Standby has one. Fails if another does, because the Active tracks only one.
+    async fn send_first_report(&self, active: &Api) -> Result<(), Error> {
+        let link = &self.replicator.link;
+        verify(link, active, Side::Source, SOURCE_FLAGS).await?;
+        let stored: Option<Json> =
+            active.get(&CONFIG_MAPS, &ObjectKey::new(pair::NAMESPACE, pair::REPORT)).await?;
+        let payload = stored.as_ref().and_then(|map| map["data"][pair::DATA_KEY].as_str());
+        let last: StandbyReport = serde_json::from_str(payload.unwrap_or_default()).unwrap_or_default();
+
+        let cluster = cluster_id(link, Side::Target).await?;
+        let now = link.clock.now();
+        let age = last.observed_at.parse().ok().map(|at| now.duration_since(at).unsigned_abs());
+        if age.is_some() && (last.cluster.is_empty() || last.cluster == cluster) {
+            return Ok(());
+        }
+        if age.is_some_and(|age| age < REPORT_VALIDITY) {
+            return Err(Error::Misconfigured(format!(
+                "the Active already has the Standby {:?}, and can wait for the KMS of only one; if that one is gone, \
+                 delete the ConfigMap {}/{} on the Active",
+                last.cluster,
+                pair::NAMESPACE,
+                pair::REPORT
+            )));
+        }
+
+        let report = StandbyReport { cluster, observed_at: rfc3339(now), ..StandbyReport::default() };
+        publish(active, pair::REPORT, Some(json!(report))).await
     }
 
     /// Reloads the rule ConfigMaps periodically. If they are invalid or unreadable, the previous rules stay in effect.
@@ -217,7 +276,7 @@ impl Standby<'_> {
             (Some(problem), Some(not_ready)) if problem.reason == Reason::KeyNotLoaded => Some(not_ready),
             (problem, not_ready) => problem.or(not_ready),
         };
-        let mut report = json!(StandbyReport { keyring, problem, observed_at: String::new() });
+        let mut report = json!(StandbyReport { keyring, problem, ..StandbyReport::default() });
         if let Some(kms) = &*findings.kms.lock() {
             report[KmsReport::FIELD] = json!(kms);
         }
@@ -225,13 +284,11 @@ impl Standby<'_> {
         match sent {
             Some((last, at)) if *last == report && clock.monotonic() < *at + HEARTBEAT => return Ok(()),
             Some(_) => {}
-            None => {
-                let flags = "--source-kubeconfig and --source-etcd-servers";
-                verify(&self.replicator.link, active, Side::Source, flags).await?;
-            }
+            None => verify(&self.replicator.link, active, Side::Source, SOURCE_FLAGS).await?,
         }
 
         let mut dated = report.clone();
+        dated["cluster"] = cluster_id(&self.replicator.link, Side::Target).await?.into();
         dated["observedAt"] = rfc3339(clock.now()).into();
         publish(active, pair::REPORT, Some(dated)).await?;
         *sent = Some((report, clock.monotonic()));
@@ -243,13 +300,14 @@ impl Standby<'_> {
 fn not_ready(status: &Report, now: Timestamp) -> Option<Problem> {
     let message = if status.is_current(now) {
         let mut conditions = status.conditions.iter();
-        let deployed =
-            conditions.find(|condition| condition.kind == "Deployed" && condition.status != "True")?;
-        let tolerated_until = deployed.last_transition_time.checked_add(NODE_TOLERANCE).ok()?;
+        let unhealthy = conditions.find(|condition| {
+            matches!(condition.kind.as_str(), "Deployed" | KMS_HEALTHY) && condition.status != "True"
+        })?;
+        let tolerated_until = unhealthy.last_transition_time.checked_add(NODE_TOLERANCE).ok()?;
         if now < tolerated_until {
             return None;
         }
-        format!("the Standby reports {}: {}", deployed.reason, deployed.message)
+        format!("the Standby reports {}: {}", unhealthy.reason, unhealthy.message)
     } else {
         "the Standby's key manager has not reported in the last 5 minutes; start `coffer keys run` there"
             .to_owned()

@@ -15,25 +15,19 @@ use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey, Resource, SECRE
 use coffer_runtime::pages::Pages;
 use coffer_store::kv::{KeyValue, Revision};
 use coffer_types::time::Clock;
-use http::StatusCode;
-use kube::client::Body;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use super::diff::Cursor;
 use super::{Error, Link, Rules, Side, printable};
-use crate::objects::get_request;
+use crate::kms_health::KmsHealth;
 use crate::pair::key_label;
 
 /// How often the objects for a test read on the Standby are chosen, if one changes before its API server has read it.
 const ATTEMPTS: usize = 3;
 /// How long a promotion without the Active waits for the list of Secrets.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a promotion without the Active waits for the check of the KMS plugins, which takes their whole timeout if
-/// one is down.
-const KMS_TIMEOUT: Duration = Duration::from_secs(15);
 
-const KMS_CHECK: &str = "/readyz/kms-providers";
 const KMS_FAILURE: &str = "The Standby's KMS does not work, so its API server can read Secrets only until it \
     restarts. For the cause, run there: kubectl get --raw /readyz/kms-providers";
 
@@ -116,23 +110,29 @@ pub(super) async fn prove(link: &Link, rules: &Rules, standby: &Api) -> Result<R
             return Ok(reads);
         }
 
-        let kms = check_kms(standby).await?;
+        let kms = check_kms(standby, &*link.clock).await?;
         return Ok(if reads == Readability::Proven || kms.failure().is_some() { kms } else { reads });
     }
     Err(ApiError::unreachable("the Standby's newest Secrets were deleted before they could be read").into())
 }
 
+/// Whether the Standby stores a Secret or ConfigMap under a KMS.
+pub(super) async fn needs_kms(link: &Link, rules: &Rules) -> Result<bool, Error> {
+    Ok(samples(link, rules).await?.iter().any(|sample| sample.is_under_kms))
+}
+
 /// Queries the server's readiness check of its KMS plugins.
-async fn check_kms(standby: &Api) -> Result<Readability, ApiError> {
-    // The body is no Status object, so only the HTTP status counts.
-    let response = standby.client().send(get_request(KMS_CHECK)?.map(Body::from)).await?;
-    let status = response.status();
-    let cause = format!("its {KMS_CHECK} responds with {status}");
-    match status {
-        StatusCode::OK => Ok(Readability::Proven),
-        StatusCode::INTERNAL_SERVER_ERROR => Ok(Readability::KmsUnavailable),
-        StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => Ok(Readability::NotChecked { cause }),
-        _ => Err(ApiError::unreachable(format!("cannot check the Standby's KMS: {cause}"))),
+async fn check_kms(standby: &Api, clock: &dyn Clock) -> Result<Readability, ApiError> {
+    match KmsHealth::read(standby.client(), clock).await {
+        Ok(KmsHealth::Works) => Ok(Readability::Proven),
+        Ok(KmsHealth::Fails) => Ok(Readability::KmsUnavailable),
+        Ok(KmsHealth::Absent) => {
+            Ok(Readability::NotChecked { cause: "its /readyz checks no KMS".to_owned() })
+        }
+        Err(error) if matches!(error.code, 403 | 404) => {
+            Ok(Readability::NotChecked { cause: error.to_string() })
+        }
+        Err(error) => Err(ApiError::unreachable(format!("cannot check the Standby's KMS: {error}"))),
     }
 }
 
@@ -226,8 +226,5 @@ pub(super) async fn list_warning(standby: &Api, clock: &dyn Clock) -> Option<Str
 
 /// Returns a warning if the Standby's KMS does not work. It never fails, so it cannot stop an unplanned promotion.
 pub(super) async fn kms_warning(standby: &Api, clock: &dyn Clock) -> Option<String> {
-    tokio::select! {
-        result = check_kms(standby) => result.ok()?.failure(),
-        () = clock.sleep(KMS_TIMEOUT) => Some(format!("The Standby's {KMS_CHECK} does not respond, so its KMS may be down.")),
-    }
+    check_kms(standby, clock).await.map_or_else(|error| Some(error.to_string()), |kms| kms.failure())
 }

@@ -54,6 +54,9 @@ pub(crate) enum ReadError {
     /// and query the server could use it as a padding oracle for values under aescbc.
     #[error("data from the storage is not transformable revision=0: the value cannot be decrypted")]
     Transform(String),
+    /// The KMS plugin has not decrypted the value's data key. Its error goes only to the log.
+    #[error("data from the storage is not transformable revision=0: the KMS plugin does not decrypt its key")]
+    Kms(String),
     /// The value was decrypted, but is not an object of this resource.
     #[error("object not decodable revision={revision}: {why}")]
     Decode {
@@ -69,17 +72,29 @@ const REMEDY: &str = "give the server the key that it was written under, or dele
                        delete option ignoreStoreReadErrorWithClusterBreakingPotential=true, for which the \
                        verb unsafe-delete-ignore-read-errors is needed";
 
+/// The advice for a value that may be intact, and so must not be deleted.
+const KMS_REMEDY: &str = "check that the KMS and its plugin work, with kubectl get --raw /readyz/kms-providers, \
+                          and that the KMS has every version of its key";
+
 impl ReadError {
+    fn remedy(&self) -> &'static str {
+        match self {
+            Self::Kms(_) => KMS_REMEDY,
+            Self::Transform(_) | Self::Decode { .. } => REMEDY,
+        }
+    }
+
     /// The API error for a GET of an object that cannot be read. `key` is relative to the etcd prefix.
     pub(crate) fn on_get(&self, key: &str) -> Status {
-        Status::internal(format!("{}; {REMEDY}", corrupt(key, self))).with_internal(self.cause())
+        Status::internal(format!("{}; {}", corrupt(key, self), self.remedy())).with_internal(self.cause())
     }
 
     /// The API error for an update or deletion of an object that cannot be read.
     pub(crate) fn on_write(&self) -> Status {
+        let message = format!("{self}; {}", self.remedy());
         let status = match self {
-            Self::Transform(_) => Status::internal(format!("{self}; {REMEDY}")),
-            Self::Decode { .. } => Status::plain(format!("{self}; {REMEDY}")),
+            Self::Transform(_) | Self::Kms(_) => Status::internal(message),
+            Self::Decode { .. } => Status::plain(message),
         };
         status.with_internal(self.cause())
     }
@@ -87,7 +102,7 @@ impl ReadError {
     /// The full cause, which is for the log and not for clients.
     pub(crate) fn cause(&self) -> String {
         match self {
-            Self::Transform(why) => why.clone(),
+            Self::Transform(why) | Self::Kms(why) => why.clone(),
             Self::Decode { .. } => self.to_string(),
         }
     }
@@ -100,7 +115,7 @@ impl ReadError {
     /// The error that ends a watch when an unreadable object is deleted.
     pub(crate) fn on_watch_of_deletion(&self) -> Status {
         match self {
-            Self::Transform(_) => Status::new(
+            Self::Transform(_) | Self::Kms(_) => Status::new(
                 500,
                 "StorageReadError",
                 format!("saw a DELETED event, but object data is corrupt - {self}"),

@@ -74,12 +74,13 @@ impl Objects {
 
     /// Decrypts a value, and extracts the attributes that selectors use.
     pub(crate) fn open(&self, kv: &KeyValue) -> Result<Opened, ReadError> {
-        let plain = self
-            .encryption
-            .current()
-            .transformer
-            .from_storage(&kv.value, &kv.key)
-            .map_err(|error| ReadError::Transform(error.to_string()))?;
+        let plain =
+            self.encryption.current().transformer.from_storage(&kv.value, &kv.key).map_err(|error| {
+                match error.is_kms_failure {
+                    true => ReadError::Kms(error.message),
+                    false => ReadError::Transform(error.message),
+                }
+            })?;
         let stale = plain.stale;
         let stored = self.stored(&kv.key, plain.bytes, kv.mod_revision).map_err(|error| {
             // Under aescbc, damage with valid padding shows only here. Another message would reveal the padding.

@@ -101,6 +101,12 @@ pub enum SnapshotError {
     /// The hash at the end of the file does not match its content.
     #[error("its SHA-256 does not fit its content: the file was changed or is damaged")]
     WrongHash,
+    /// This many bytes follow the last page, which are too few or too many for a hash.
+    #[error(
+        "it is damaged: it ends with {0} bytes in place of its SHA-256 of 32, so it was cut or extended, and etcd \
+         does not restore it"
+    )]
+    BrokenEnd(u64),
 }
 
 /// An open snapshot.
@@ -201,8 +207,10 @@ impl<R: ReadAt> Snapshot<R> {
     /// # Errors
     /// When the file cannot be read, or was changed since it was written.
     pub fn check_hash(&self) -> Result<(), SnapshotError> {
-        if !self.has_hash() {
-            return Ok(());
+        match self.length % SECTOR {
+            0 => return Ok(()),
+            HASH => {}
+            other => return Err(SnapshotError::BrokenEnd(other)),
         }
 
         let mut hasher = Sha256::new();

@@ -64,6 +64,16 @@ fn another_file_is_refused_with_its_reason() {
     assert!(records(&changed, !HASHED).is_ok());
 }
 
+#[test]
+fn a_file_that_was_cut_in_its_hash_or_extended_is_damaged() {
+    let extended = [FILE, b"Snapshot saved\n"].concat();
+    for (file, end) in [(&FILE[..FILE.len() - 7], 25), (&FILE[..FILE.len() - 31], 1), (&extended[..], 47)] {
+        let error = records(file, HASHED).expect_err("a broken end").to_string();
+        assert!(error.starts_with(&format!("it is damaged: it ends with {end} bytes")), "{error}");
+        assert!(records(file, !HASHED).is_ok());
+    }
+}
+
 /// A flipped bit never causes a panic, and the check of the hash detects it.
 #[test]
 fn no_flipped_bit_is_a_panic_or_goes_unnoticed() {

@@ -6,6 +6,19 @@
 {{- $own := list .Release.Namespace .Values.namespaceOverride $v.namespace .Values.keyManager.namespace .Values.keyAgent.namespace -}}
 {{- $local := concat ($v.localNamespaces | default list) $own | compact | uniq | join "," -}}
 {{- $c := dict "root" . "values" $v "suffix" "-sync" "command" (list "sync" "run") "flags" (dict "etcd-prefix" $v.etcdPrefix "local-namespaces" $local "approve" $v.approve) -}}
+{{- $extra := $v.extraArgs | default dict -}}
+{{- if and (hasKey $extra "assume-same-keys") (not (or $v.sourceKubeconfigSecretName (hasKey $extra "source-kubeconfig"))) -}}
+{{- fail "assume-same-keys needs sync.sourceKubeconfigSecretName, or the Active would migrate to a KMS key that this site lacks" -}}
+{{- end -}}
+{{- if and (has "default" $own) (not (has "default" ($v.localNamespaces | default list))) (not (hasKey $extra "local-namespaces")) -}}
+{{- fail "the release's namespaces are not replicated, so a failover would lose the objects of default: use another namespace, or add default to sync.localNamespaces to accept that" -}}
+{{- end -}}
+{{- if and .Release.IsUpgrade (not (kindIs "slice" $v.localNamespaces)) (not (hasKey $extra "local-namespaces")) -}}
+{{- $running := lookup "apps/v1" "Deployment" (include "coffer.namespace" $c) (include "coffer.name" (list $c "")) -}}
+{{- if regexMatch `"--local-namespaces=([^"]*,)?default[,"]` (toJson (dig "spec" dict $running)) -}}
+{{- fail "the running replicator leaves out the namespace default, so a failover loses its objects. Set sync.localNamespaces to [] to replicate it, or to [default] to keep it local" -}}
+{{- end -}}
+{{- end -}}
 {{- include "coffer.addEtcd" (list $c "source-etcd" $v.source) -}}
 {{- include "coffer.addEtcd" (list $c "target-etcd" $v.target) -}}
 {{- include "coffer.addSecret" (list $c "source" $v.sourceKubeconfigSecretName (dict "source-kubeconfig" "kubeconfig")) -}}

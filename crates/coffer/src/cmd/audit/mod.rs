@@ -48,7 +48,8 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
 
     let text = match global.output {
         Output::Table => {
-            output::render(report, outcome.configuration(), &flags.store, print::paint(global.color))
+            let note = if outcome.lacks_hash { output::NO_HASH } else { "" };
+            output::render(report, outcome.configuration(), &flags.store, print::paint(global.color)) + note
         }
         Output::Json | Output::Yaml => print::document(&outcome.document(), global.output)?,
         Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
@@ -70,6 +71,8 @@ pub(super) struct Outcome {
     /// The summary of the escrow, the encrypted copy of the keys that a backup can contain, if such a backup was
     /// audited.
     escrow: Option<Summary>,
+    /// Whether a database of etcd was audited that has no hash to check.
+    lacks_hash: bool,
 }
 
 impl Outcome {
@@ -84,6 +87,7 @@ impl Outcome {
             report: &self.report,
             configuration: self.failure.as_ref().map(|it| &*it.message),
             escrow: self.escrow.as_ref(),
+            lacks_hash: self.lacks_hash,
         }
     }
 }
@@ -103,8 +107,9 @@ pub(super) async fn evaluate(global: &Global, flags: &Audit) -> Result<Outcome, 
         "this etcd contains no Secrets under the audited prefix\n  if the server has --etcd-servers-overrides, audit each of its etcds",
     );
 
+    let lacks_hash = matches!(&location, Location::File(backup) if backup.lacks_hash());
     report.clean &= failure.is_none();
-    Ok(Outcome { report, health, failure: failure.map(stored::sanitized), warning, escrow })
+    Ok(Outcome { report, health, failure: failure.map(stored::sanitized), warning, escrow, lacks_hash })
 }
 
 #[derive(serde::Serialize)]
@@ -115,6 +120,8 @@ struct Document<'a> {
     configuration: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     escrow: Option<&'a Summary>,
+    #[serde(rename = "lacksHash", skip_serializing_if = "std::ops::Not::not")]
+    lacks_hash: bool,
 }
 
 /// The result of reading a store.

@@ -3,6 +3,7 @@
 use coffer_keys::rotation::control::{self, Request};
 use coffer_keys::rotation::report::{Report, orphaned_file};
 use coffer_keys::rotation::role::Role;
+use coffer_keys::rotation::saved_keys;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::time::Clock;
 use serde_json::json;
@@ -35,17 +36,18 @@ pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     }
 
     let change = Change { wait: Wait { wait: false, timeout: None }, dry_run: true };
-    rotate(cluster, &Rotate { emergency: false, change }).await
+    rotate(cluster, &Rotate { emergency: false, no_escrow: false, change }).await
 }
 
 /// Requests a rotation of the encryption key. On a `coffer up` where rotation is not set up yet, it sets that up
 /// instead.
 pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit, Failure> {
     if cluster.report_if_set_up().await?.is_none() && is_embedded(&cluster.server).await {
-        return set_up(cluster, &flags.change).await;
+        return set_up(cluster, flags).await;
     }
 
     let mut report = active_report(cluster).await?;
+    require_saved_keys(cluster, flags, saved_keys::Change::Rotate).await?;
     if !flags.emergency && !flags.change.dry_run {
         report = cluster.after_queued_rollback(report, flags.change.wait.timeout).await?;
     }
@@ -57,19 +59,44 @@ pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit
     submit(cluster, &report, request, &flags.change).await
 }
 
-/// Sets up rotation on `coffer up`, which starts the first one. The delays are short, because the one local server
-/// needs no throttling and rejects a file that would lose a key.
-async fn set_up(cluster: &Cluster<'_>, flags: &Change) -> Result<Exit, Failure> {
-    let spec = json!({"resources": ["secrets"], "pruneDelay": "1s", "migration": {"qps": 1000}});
+/// Fails if the rotation would outdate the saved keys. An emergency and a dry run only warn.
+async fn require_saved_keys(
+    cluster: &Cluster<'_>,
+    flags: &Rotate,
+    change: saved_keys::Change<'_>,
+) -> Result<(), Failure> {
+    if flags.no_escrow {
+        return Ok(());
+    }
+    match cluster.require_saved_keys(change).await {
+        Err(failure) if flags.emergency => {
+            say(&format!("coffer: warning: {}; save it again after the rotation", failure.message));
+            Ok(())
+        }
+        Err(failure) if flags.change.dry_run => {
+            say(&format!("coffer: warning: {failure}"));
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// Sets up rotation on `coffer up` without a schedule, which starts the first one. The delays are short, because the
+/// one local server needs no throttling and rejects a file that would lose a key.
+async fn set_up(cluster: &Cluster<'_>, rotate: &Rotate) -> Result<Exit, Failure> {
+    let spec = json!({"resources": ["secrets"], "rotationInterval": "0s", "pruneDelay": "1s", "migration": {"qps": 1000}});
+    let config = cluster.check(control::preview(&cluster.api, &spec).await)?;
+    require_saved_keys(cluster, rotate, saved_keys::Change::Configure(&config)).await?;
+
+    let flags = &rotate.change;
     if flags.dry_run {
-        let config = cluster.check(control::preview(&cluster.api, &spec).await)?;
         let text = "Rotation is not set up yet. The first rotation installs its CRDs, adds a new key to encryption.yaml,\n\
                     re-encrypts the stored objects and copies the old keys to encryption-history.bak.\n";
         return print::by_output(cluster.global, &config, text, "").map(|()| Exit::Done);
     }
 
     cluster.check(control::configure(&cluster.api, &cluster.clock, &spec).await)?;
-    say("coffer: keys now rotate every 168h; change that with coffer keys init or coffer keys pause");
+    say("coffer: to rotate on a schedule too, run: coffer keys init --rotation-interval 168h");
     conclude(cluster, &flags.wait, None, "Started the first rotation.").await
 }
 
@@ -119,7 +146,7 @@ pub(super) async fn approve(cluster: &Cluster<'_>, flags: &Approve) -> Result<Ex
         return Err(Failure::problem(format!("the pending revision is {revision}, not {other}")));
     }
 
-    warn(&report);
+    warn(cluster, &report);
     if flags.change.dry_run {
         return print::preview(cluster.global, &report.preview(None)).map(|()| Exit::Done);
     }
@@ -163,7 +190,7 @@ async fn submit(
         Request::Rollback(revision) => Some(revision),
         Request::Rotate | Request::Emergency => None,
     });
-    warn(report);
+    warn(cluster, report);
     if flags.dry_run {
         return print::preview(cluster.global, &preview).map(|()| Exit::Done);
     }
@@ -193,7 +220,10 @@ fn covering_request(report: &Report, request: Request) -> Option<&str> {
     }
 }
 
-fn warn(report: &Report) {
+fn warn(cluster: &Cluster<'_>, report: &Report) {
+    for warning in report.verdict(cluster.clock.now()).warnings {
+        say(&format!("coffer: warning: {warning}"));
+    }
     for condition in report.conditions.iter().filter(|condition| condition.status != "True") {
         say(&format!("coffer: warning: {}: {}", condition.reason, condition.message));
     }
@@ -213,7 +243,7 @@ async fn conclude(
     let report =
         if flags.wait { cluster.wait(flags.timeout, request).await? } else { cluster.report().await? };
     print::status(cluster.global, &report, cluster.clock.now())?;
-    Ok(if flags.wait { report.health(cluster.clock.now()).into() } else { Exit::Done })
+    Ok(if flags.wait { report.verdict(cluster.clock.now()).health.into() } else { Exit::Done })
 }
 
 #[cfg(test)]

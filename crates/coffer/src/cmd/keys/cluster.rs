@@ -6,6 +6,7 @@ use coffer_check::CHECK_SERVER;
 use coffer_keys::rotation::Error;
 use coffer_keys::rotation::control::Request;
 use coffer_keys::rotation::report::{self, Phase, Report};
+use coffer_keys::rotation::saved_keys::{Change, outdates_saved_keys};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock;
@@ -56,7 +57,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    pub(in crate::cmd) async fn report_if_set_up(&self) -> Result<Option<Report>, Failure> {
+    pub(super) async fn report_if_set_up(&self) -> Result<Option<Report>, Failure> {
         self.check(report::status(&self.api).await)
     }
 
@@ -64,18 +65,41 @@ impl<'a> Cluster<'a> {
         self.confirmed(true).await
     }
 
-    /// Reads the key manager's report and checks that it is not outdated, with [`Report::confirm`], which gets
-    /// `always`. Fails if rotation is not set up.
+    /// Reads the report that `coffer keys status` prints. Returns `None` if rotation is not set up.
+    pub(in crate::cmd) async fn confirmed_if_set_up(&self) -> Result<Option<Report>, Failure> {
+        self.read_and_confirm(true).await
+    }
+
     async fn confirmed(&self, always: bool) -> Result<Report, Failure> {
-        let found = self.report_if_set_up().await?;
-        if found.is_none()
-            && let Some((cause, remedy)) = report::orphaned_file(&self.api).await
-        {
-            return Err(Failure::problem(cause).next(remedy));
-        }
-        let mut report = self.check(found.ok_or(Error::NotConfigured))?;
+        self.check(self.read_and_confirm(always).await?.ok_or(Error::NotConfigured))
+    }
+
+    /// Reads the key manager's report and checks that it is not outdated, with [`Report::confirm`], which gets
+    /// `always`.
+    async fn read_and_confirm(&self, always: bool) -> Result<Option<Report>, Failure> {
+        let Some(mut report) = self.report_if_set_up().await? else {
+            return match report::orphaned_file(&self.api).await {
+                Some((cause, remedy)) => Err(Failure::problem(cause).next(remedy)),
+                None => Ok(None),
+            };
+        };
         report.confirm(&self.api, self.clock.now(), always).await;
-        Ok(report)
+        Ok(Some(report))
+    }
+
+    /// Fails if new backups would need a key that nobody has saved after `change`.
+    pub(super) async fn require_saved_keys(&self, change: Change<'_>) -> Result<(), Failure> {
+        if !self.check(outdates_saved_keys(&self.api, change, self.clock.now()).await)? {
+            return Ok(());
+        }
+        Err(Failure::problem(
+            "there is no escrow, so the encryption file that you have saved would not decrypt new backups",
+        )
+        .next(
+            "create an identity with age-keygen and save it, start coffer up or each key agent with \
+             --escrow-recipient age1…, and repeat the command\n  \
+             or add --no-escrow, and save the encryption file again after each rotation",
+        ))
     }
 
     pub(super) async fn history(&self) -> Result<Exit, Failure> {
@@ -88,7 +112,7 @@ impl<'a> Cluster<'a> {
             report = self.wait(flags.timeout, None).await?;
         }
         print::status(self.global, &report, self.clock.now())?;
-        Ok(report.health(self.clock.now()).into())
+        Ok(report.verdict(self.clock.now()).health.into())
     }
 
     /// Polls and shows the progress until the key manager has finished the `request` with that ID and all other work.
@@ -184,7 +208,7 @@ impl<'a> Cluster<'a> {
             .filter(|condition| condition.status == "False" && !is_retried(&condition.reason));
         let condition = failing.find(|condition| {
             // A server that lacks a key is repaired by its next reload, which can take a minute.
-            (matches!(condition.kind.as_str(), "Reconciled" | "Deployed")
+            (matches!(condition.kind.as_str(), "Reconciled" | "Deployed" | "KMSHealthy")
                 && condition.reason != "ServerLacksKey")
                 || (condition.kind == "Audited" && condition.reason.starts_with("Key"))
                 || (awaits_standby && condition.reason.ends_with("Mismatch"))

@@ -2,6 +2,7 @@
 
 use coffer_keys::rotation::agent::NodeFile;
 use coffer_keys::rotation::role::Role;
+use coffer_keys::rotation::saved_keys::Change;
 use coffer_keys::rotation::{CRDS, Error, control, doctor};
 use serde_json::{Value as Json, json};
 
@@ -27,6 +28,12 @@ pub(crate) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
         Err(Error::Rejected(rule)) => return Err(Failure::usage(rule)),
         other => cluster.check(other)?,
     };
+    if !flags.no_escrow {
+        match cluster.require_saved_keys(Change::Configure(&config)).await {
+            Err(failure) if flags.dry_run => say(&format!("coffer: warning: {failure}")),
+            result => result?,
+        }
+    }
     let rules = file.as_ref().map(|file| &file.keys.rules[..]);
     let effects =
         super::output::effects(&cluster.check(control::effects(&cluster.api, &config, rules).await)?);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use coffer_keys::migrate::{Client, Options, Progress, Stopped, run as migrate};
-use coffer_keys::rotation::report;
+use coffer_keys::rotation::{report, standby_proof};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::files;
@@ -45,6 +45,10 @@ pub(crate) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
         configured.extend(rotation.resources);
     }
     let objects = resources(&server, &flags.resources, configured).await?;
+
+    if !flags.dry_run && !flags.ignore_standby {
+        require_standby(&server).await?;
+    }
 
     // Resume from the checkpoint file, which keeps the progress of an earlier run.
     let mut progress = Progress::new(&server.url, &objects.resources(), flags.dry_run);
@@ -96,6 +100,16 @@ pub(crate) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
             Ok(if progress.failed() == 0 { Exit::Done } else { Exit::Problem })
         }
     }
+}
+
+/// Fails unless a Standby that shares the KMS can read the key to which the objects would move.
+async fn require_standby(server: &client::Server) -> Result<(), Failure> {
+    let failure = match standby_proof::obstacle(&Api::new(server.client.clone()), &SystemClock::new()).await {
+        Ok(None) => return Ok(()),
+        Ok(Some(cause)) => Failure::problem(format!("nothing was migrated: {cause}")),
+        Err(error) => Failure::unreachable(format!("cannot check the Standby's KMS: {error}")),
+    };
+    Err(stored::sanitized(failure).next("fix that and repeat the command, or add --ignore-standby"))
 }
 
 /// Returns the warning for a finished run on a server that does not report which keys it has loaded.

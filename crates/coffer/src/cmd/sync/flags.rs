@@ -98,7 +98,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) link: LinkFlags,
 
-    /// Kubeconfig of the Active, to report the Standby's keys there; required for ready-approval
+    /// Kubeconfig of the Active, to report the Standby's keys there; required for ready approval and with --assume-same-keys
     #[arg(long, value_name = "FILE", conflicts_with = "no_api_server")]
     pub(crate) source_kubeconfig: Option<PathBuf>,
 

@@ -95,6 +95,12 @@ fn options(flags: &Run) -> Result<Options, Failure> {
     if flags.poll_interval.is_zero() {
         return Err(Failure::usage("--poll-interval must be greater than zero"));
     }
+    if flags.link.assume_same_keys && flags.source_kubeconfig.is_none() && !flags.link.rules.no_api_server {
+        return Err(Failure::usage(
+            "--assume-same-keys needs --source-kubeconfig, or the Active would migrate to a KMS key that the Standby lacks",
+        )
+        .next("apply deploy/sync/rbac.yaml on the Active, and name a kubeconfig of its account coffer-sync"));
+    }
     let id = uuid(&SystemRandom::new()).map_err(Failure::problem)?;
     let mut options = copy_options(format!("{}_{id}", crate::environment::host_name()), &flags.copy);
     options.approve.clone_from(&flags.approve);
@@ -152,7 +158,7 @@ async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
         Output::Name => lines(found.all_findings().flat_map(|(_, finding)| &finding.keys)),
         format => document(&found, format)?,
     })?;
-    Ok(if found.consistent { Exit::Done } else { Exit::Problem })
+    Ok(found.health().into())
 }
 
 async fn explain(global: &Global, flags: &Explain) -> Result<Exit, Failure> {

@@ -217,15 +217,10 @@ impl Reports for Commands {
             Site::Local => &self.server,
             Site::Peer => self.peer.as_ref().ok_or_else(|| absent("no other site was specified"))?,
         };
-        let report = Cluster::new(&self.global, server.clone()).report_if_set_up().await?;
+        let report = Cluster::new(&self.global, server.clone()).confirmed_if_set_up().await?;
         let report = report.ok_or_else(|| absent("key rotation is not set up on this cluster"))?;
-        let now = self.options.clock.now();
-        let notes = if report.is_current(now) {
-            Vec::new()
-        } else {
-            vec![crate::cmd::keys::output::NO_MANAGER.to_owned()]
-        };
-        Ok(Assessment { notes, ..Assessment::new(json!(report), report.health(now)) })
+        let verdict = report.verdict(self.options.clock.now());
+        Ok(Assessment { notes: verdict.warnings, ..Assessment::new(json!(report), verdict.health) })
     }
 
     async fn audit(&self) -> Result<Assessment, Unavailable> {

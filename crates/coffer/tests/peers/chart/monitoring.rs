@@ -60,7 +60,7 @@ fn registered() -> BTreeMap<String, BTreeSet<String>> {
     );
 
     let mut up = Coffer::up(loud, &["--poll-interval=100ms"]);
-    succeeds(up.ask(&["keys", "rotate", "--wait"]));
+    succeeds(up.ask(&["keys", "rotate", "--wait", "--no-escrow"]));
     let kubeconfig = up.kubeconfig().display();
     let monitor =
         start("monitor", &format!("monitor --healthz-addr=0 --metrics-addr=0 --kubeconfig={kubeconfig}"));

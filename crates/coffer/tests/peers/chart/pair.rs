@@ -37,6 +37,48 @@ fn a_former_active_can_enable_the_replicator() {
 }
 
 #[test]
+fn no_default_leaves_out_a_namespace_or_the_standbys_proof() {
+    let replicator = |flags: &str| {
+        arguments(find(&render(&format!("{SYNC} {flags}")), "Deployment", "coffer-sync")).join(" ")
+    };
+    assert!(replicator("").contains("--local-namespaces=coffer,kube-system "), "{}", replicator(""));
+    assert!(replicator("-n default --set=sync.localNamespaces={default}").contains("=default,kube-system "));
+
+    for (flags, value) in [
+        ("--namespace=default", "sync.localNamespaces"),
+        ("--set=sync.extraArgs.assume-same-keys=true", "sync.sourceKubeconfigSecretName"),
+    ] {
+        let rejected = template(&format!("{SYNC} {flags}"));
+        assert!(rejected.code == 1 && rejected.stderr.contains(value), "{flags}: {}", rejected.stderr);
+    }
+}
+
+#[test]
+fn an_upgrade_that_would_replicate_the_namespace_default_needs_the_value() {
+    let etcd = Etcd::start();
+    let home = tempfile::tempdir().expect("a directory");
+    let server =
+        Coffer::apiserver(quiet, &etcd, &Pki::create(&home.path().join("pki")), &ApiserverOptions::default());
+    let upgrade = |flags: &str| {
+        let mut helm = Command::new(program("helm"));
+        helm.args(["upgrade", "--install", "coffer"]).arg(pages::path(CHART)).args(flags.split_whitespace());
+        helm.args([SYNC, "--namespace=coffer", "--create-namespace", "--set=sync.skipFence=true"]);
+        helm.arg(
+            "--set=createOperator=false,installCRDs=false,webhook.create=false,crds.checkOnUpgrade=false",
+        );
+        run(helm.env("KUBECONFIG", server.kubeconfig()).env("HOME", home.path()))
+    };
+
+    // This was the default of 0.1.2.
+    succeeds(upgrade("--set=sync.localNamespaces={default}"));
+    let rejected = upgrade("--reset-values");
+    assert!(rejected.code == 1 && rejected.stderr.contains("sync.localNamespaces"), "{}", rejected.stderr);
+
+    succeeds(upgrade("--set-json=sync.localNamespaces=[]"));
+    succeeds(upgrade("--reset-values"));
+}
+
+#[test]
 fn a_plans_id_reaches_the_replicator() {
     let objects = render(&format!("{SYNC} --set=sync.approve=42-0123456789abcdef"));
     assert!(

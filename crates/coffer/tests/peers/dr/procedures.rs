@@ -169,7 +169,7 @@ fn a_standby_that_missed_a_rotation_of_the_kms_is_not_promoted() {
         &[
             (&failover, 1, CAUSE),
             (as_admin, 1, CAUSE),
-            (restricted, 0, "was not checked"),
+            (restricted, 4, "was not checked"),
             (&lost, 0, "does not list its Secrets"),
         ],
     );
@@ -178,6 +178,41 @@ fn a_standby_that_missed_a_rotation_of_the_kms_is_not_promoted() {
     until("the Standby's new key", || (book.run(as_admin).0 == 0).then_some(()));
     book.ok(&failover);
     book.ok("kubectl --kubeconfig $STANDBY get secrets/late");
+}
+
+#[test]
+fn a_standby_whose_plugin_has_just_died_is_not_promoted() {
+    let (active, standby) = (Plugin::start(), Plugin::start());
+    let book = &mut Runbook::on(active.site(), standby.site());
+    book.ok("kubectl --kubeconfig $ACTIVE create secret generic db");
+    book.ok(&command("Sites that share a KMS"));
+
+    // The server has just cached the success of its check, and the Secret's data key.
+    book.ok("coffer sync 'check' $SITES --assume-same-keys");
+    drop(standby);
+    let failover = command("Fail over") + " --assume-same-keys";
+    assert_no_change(book, &[(&failover, 1, "The Standby's KMS does not work")]);
+}
+
+#[test]
+fn values_are_copied_unchecked_only_to_the_one_standby_that_the_active_knows() {
+    const RUN: &str = "coffer sync run $SITES --assume-same-keys";
+    let plugin = Plugin::start();
+    let book = &mut Runbook::on(plugin.site(), plugin.site());
+    book.ok("kubectl --kubeconfig $ACTIVE create secret generic db");
+    book.ok("sed -E 's|(127.0.0.1):[0-9]+|\\1:1|' $ACTIVE > unreachable");
+    assert_no_change(
+        book,
+        &[
+            (RUN, 2, "needs --source-kubeconfig"),
+            (&format!("{RUN} --source-kubeconfig unreachable"), 3, "cannot report to the Active"),
+        ],
+    );
+
+    book.ok(&command("Sites that share a KMS"));
+    let _first = std::mem::replace(&mut book.standby, plugin.site());
+    let second = format!("{RUN} --source-kubeconfig $ACTIVE");
+    assert_no_change(book, &[(&second, 2, "already has the Standby")]);
 }
 
 #[test]

@@ -153,6 +153,7 @@ fn a_replicator_whose_target_is_full_names_the_alarm() {
     let standby = Site::on(Etcd::start_with_quota(8 << 20), b'a');
     let mut command = sync("run", active.etcd.url(), standby.etcd.url());
     command.args(["-v", "--assume-same-keys", "--kubeconfig"]).arg(&standby.sync_kubeconfig);
+    command.arg("--source-kubeconfig").arg(&active.sync_kubeconfig);
     let mut replicator = Process::start("sync", &mut command, standby.etcd.directory());
     until("the watch", || replicator.log().contains("Start Sync update").then_some(()));
 

@@ -169,6 +169,27 @@ fn overwrite_bundle(cluster: &Cluster, vector: &Value) {
 }
 
 #[test]
+fn by_default_a_key_waits_for_a_standby_that_has_reported() {
+    let cluster = Cluster::start(1, false);
+    cluster.keys("root create --root-file=root", 0);
+    cluster.keys("init --group=g --approval-delay=0s --prune-delay=0s --rate=1000", 0);
+    assert_eq!(cluster.settle(), "key_1 aescbc/key1");
+
+    // This Standby has fallen silent.
+    let report = json!({
+        "metadata": {"name": "etcd-encryption-standby-status"},
+        "data": {"status.json": json!({"observedAt": "2020-01-01T00:00:00Z"}).to_string()},
+    });
+    cluster.send(0, "POST", "/api/v1/namespaces/kube-public/configmaps", &report).expect("a report");
+    cluster.keys("rotate", 0);
+    cluster.status("the wait", |status| status["message"].to_string().contains("waiting for the Standby"));
+    assert!(cluster.keys("status", 4).contains("ready-approval"));
+
+    cluster.keys("init --approval=timed", 0);
+    cluster.status("the second key", |status| status["revision"] == 2);
+}
+
+#[test]
 fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     let (rotations, keep) = if super::is_full() { (9, 8) } else { (1, 1) };
     let mut cluster = Cluster::start(1, false);

@@ -88,7 +88,7 @@ fn every_snapshot_is_recovered_from_itself_and_the_identity() {
 #[test]
 fn two_nodes_warn_until_their_keys_are_exported_or_escrowed() {
     let mut cluster = Cluster::start(2, false);
-    cluster.keys("init --keep=1 --prune-delay=0s --rate=1000 --nodes=n0,n1", 0);
+    cluster.keys("init --no-escrow --keep=1 --prune-delay=0s --rate=1000 --nodes=n0,n1", 0);
     cluster.settle();
     expect_unsaved(&cluster, &["aescbc/key1", "key_1"]);
 
@@ -184,6 +184,7 @@ pub(super) fn generate(cluster: &Cluster, name: &str) -> String {
 fn escrow_to(cluster: &mut Cluster, identity: &str) -> String {
     let recipient = generate(cluster, identity);
     restart_agents(cluster, &format!("--escrow-recipient={recipient}"));
+    until("the escrow", || cluster.get(LEASES)["items"].to_string().contains(&recipient).then_some(()));
     recipient
 }
 

@@ -112,7 +112,7 @@ fn plugin(cluster: &Cluster, endpoint: &str) -> Process {
 #[test]
 fn a_rotation_names_a_missing_permission_before_it_starts_and_a_group_that_it_cannot_keep() {
     let mut cluster = Cluster::start(1, false);
-    cluster.keys("init --resources=*.* --prune-delay=0s --rate=1000", 0);
+    cluster.keys("init --no-escrow --resources=*.* --prune-delay=0s --rate=1000", 0);
     let status = cluster.condition("MigrationForbidden");
     assert!(status["message"].to_string().contains("the manager may not list "), "{}", status["message"]);
     assert_eq!([&status["revision"], &status["rotation"]["plan"]["generation"]], [&json!(0); 2]);

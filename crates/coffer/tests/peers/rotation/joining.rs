@@ -16,7 +16,7 @@ fn leases(cluster: &Cluster) -> Vec<Value> {
 fn a_rotation_waits_for_a_server_without_an_agent() {
     let mut cluster = Cluster::start(1, false);
     assert!(leases(&cluster).is_empty());
-    cluster.keys("init --resources=secrets --prune-delay=0s --rate=1000 --keep=1 --nodes=n0", 0);
+    cluster.keys("init --no-escrow --resources=secrets --prune-delay=0s --rate=1000 --keep=1 --nodes=n0", 0);
     assert_eq!(cluster.settle(), "key_1");
 
     cluster.join();

@@ -6,13 +6,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use coffer_sim::pages;
-use coffer_sim::peers::{OpenBao, Process, program, until};
+use coffer_sim::peers::{OpenBao, Process, program, request, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, SECRETS};
 use super::is_full;
-use crate::quiet;
+use crate::{chart, quiet};
 
 const INIT: &str = "init --follow-kms --prune-delay=2s --rate=1000";
 const OLD_SECRETS: usize = 10;
@@ -20,7 +20,8 @@ const TRANSIT_KEY: &str = "/v1/transit/keys/kubernetes";
 
 /// The KMS plugin of one server.
 struct Plugin {
-    _process: Process,
+    process: Process,
+    command: Command,
     directory: TempDir,
 }
 
@@ -50,9 +51,14 @@ impl Plugin {
         let directory = tempfile::tempdir().expect("a directory");
         let socket = directory.path().join("kms.sock");
         let file = write_private(directory.path(), content);
-        let process = Process::start("plugin", &mut command(&socket, &file), directory.path());
+        let mut command = command(&socket, &file);
+        let process = Process::start("plugin", &mut command, directory.path());
         until("the plugin", || (socket.exists() || process.log().contains("plugin serves")).then_some(()));
-        Self { _process: process, directory }
+        Self { process, command, directory }
+    }
+
+    fn restart(&mut self) {
+        self.process = Process::start("plugin", &mut self.command, self.directory.path());
     }
 
     fn set_keys(&self, keys: &str) {
@@ -97,6 +103,17 @@ fn start(plugins: &[&Plugin]) -> Cluster {
     let mut cluster = Cluster::with_files(&files, files.len());
     cluster.restart_servers();
     cluster
+}
+
+/// Starts OpenBao with a transit key, and the token `plugin` that has the shipped policy.
+fn start_transit() -> OpenBao {
+    let bao = OpenBao::start();
+    bao.call("POST", "/v1/sys/mounts/transit", &json!({"type": "transit"}));
+    bao.call("POST", TRANSIT_KEY, &json!({}));
+    let policy = std::fs::read_to_string(pages::path("deploy/kms/policy.hcl")).expect("the policy");
+    bao.call("PUT", "/v1/sys/policies/acl/kms", &json!({"policy": policy}));
+    bao.call("POST", "/v1/auth/token/create", &json!({"id": "plugin", "policies": ["kms"]}));
+    bao
 }
 
 fn fill(cluster: &Cluster, collection: &str) {
@@ -163,7 +180,7 @@ fn a_new_key_id_is_migrated_and_the_file_stays_as_it_is() {
     let mut cluster = start(&[&plugin]);
     fill(&cluster, SECRETS);
 
-    cluster.keys("init", 0);
+    cluster.keys("init --no-escrow", 0);
     assert!(cluster.condition("KMSInUse")["message"].to_string().contains("--follow-kms"));
     assert!(cluster.keys(INIT, 0).contains("Leave the KMS and each node's encryption file as they are."));
     assert!(cluster.keys("status --wait", 0).contains("key-one"));
@@ -177,6 +194,55 @@ fn a_new_key_id_is_migrated_and_the_file_stays_as_it_is() {
     assert_eq!([stored_under(&cluster, "key-one"), stored_under(&cluster, "key-two")], [0, OLD_SECRETS]);
     assert!(cluster.keys("history", 0).contains("key-two"));
     assert_eq!(std::fs::read_to_string(cluster.path("n0.conf")).expect("a file"), plugin.configuration());
+}
+
+/// Waits until the manager exports this sample.
+fn await_metric(cluster: &Cluster, sample: &str) {
+    let log = cluster.managers[0].log();
+    let url = log.rsplit("metrics at ").next().and_then(|rest| rest.lines().next()).expect("an address");
+    until(sample, || {
+        request(url, "GET", "/metrics", &[], "").filter(|response| response.body.contains(sample))
+    });
+}
+
+#[test]
+fn a_sealed_kms_fails_every_view_and_no_secret_is_blamed() {
+    let bao = start_transit();
+    let mut plugin = Plugin::transit(&bao, "plugin");
+    let mut cluster = start(&[&plugin]);
+    fill(&cluster, SECRETS);
+    cluster.keys(INIT, 0);
+    cluster.keys("status --wait", 0);
+    assert!(cluster.keys("doctor", 0).contains("Passed   KMS"));
+    await_metric(&cluster, r#"coffer_keys_health{health="Healthy"} 1"#);
+
+    plugin.process.kill();
+    await_metric(&cluster, r#"coffer_keys_health{health="Failed"} 1"#);
+    await_metric(&cluster, r#"coffer_keys_condition{type="KMSHealthy",reason="KMSUnavailable"} 0"#);
+    assert!(cluster.keys("status", 1).contains("the KMS does not work on n0"));
+
+    // A new server has no cached data key.
+    if let Some(server) = cluster.servers.first_mut() {
+        server.restart();
+        let (code, message) =
+            cluster.send(0, "GET", &format!("{SECRETS}/old-0"), &Value::Null).expect_err("no key");
+        assert!(code == 500 && message.contains("KMS") && !message.contains("delete"), "{message}");
+    }
+    plugin.restart();
+    until("the recovery", || (cluster.coffer("keys status").code == 0).then_some(()));
+    assert_eq!(cluster.get(SECRETS)["items"].as_array().map(Vec::len), Some(OLD_SECRETS));
+
+    // Without the manager and the agent, the stored status stays healthy.
+    cluster.agents.clear();
+    cluster.kill_managers();
+    assert_eq!(bao.call("PUT", "/v1/sys/seal", &json!({})).status, 204);
+    until("the status", || (cluster.coffer("keys status").code == 1).then_some(()));
+    assert!(cluster.keys("status", 1).contains("KMSUnavailable"));
+    assert!(cluster.keys("doctor", 1).contains("Failed   KMS"));
+    if !is_full() {
+        let audit = cluster.coffer("audit --api-server");
+        assert!(audit.code == 3 && audit.stderr.contains("sealed"), "{audit:?}");
+    }
 }
 
 #[test]
@@ -207,13 +273,7 @@ fn two_servers_follow_an_independent_plugin_a_minute_apart() {
 #[test]
 #[expect(clippy::print_stderr, reason = "the conformance task shows these figures")]
 fn two_servers_follow_one_rotation_in_openbao_without_a_command() {
-    let bao = OpenBao::start();
-    bao.call("POST", "/v1/sys/mounts/transit", &json!({"type": "transit"}));
-    bao.call("POST", TRANSIT_KEY, &json!({}));
-    let policy = std::fs::read_to_string(pages::path("deploy/kms/policy.hcl")).expect("the policy");
-    bao.call("PUT", "/v1/sys/policies/acl/kms", &json!({"policy": policy}));
-    bao.call("POST", "/v1/auth/token/create", &json!({"id": "plugin", "policies": ["kms"]}));
-
+    let bao = start_transit();
     let plugins = [Plugin::transit(&bao, "plugin"), Plugin::transit(&bao, "plugin")];
     let mut cluster = start(&[&plugins[0], &plugins[1]]);
     fill(&cluster, SECRETS);
@@ -255,6 +315,7 @@ fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write()
     let mut standby = start(&[&standby_plugin]);
     active.send(0, "POST", "/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).expect("created");
     fill(&active, SHOP);
+    active.create(SECRETS, "in-default");
     standby.create(super::SYSTEM_SECRETS, "local");
     standby.kill_managers();
 
@@ -270,41 +331,72 @@ fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write()
     active.status("the hold", |status| status["message"].to_string().contains("nothing is migrated"));
     assert!(active.keys("status", 1).contains("StandbyNotReady"));
     // Only the probe is under the new key.
-    assert_eq!([stored_under(&active, "key-one"), stored_under(&active, "key-two")], [OLD_SECRETS, 1]);
+    assert!(active.keys("migrate", 1).contains("nothing was migrated"));
+    assert_eq!([stored_under(&active, "key-one"), stored_under(&active, "key-two")], [OLD_SECRETS + 1, 1]);
+    standby.condition("SecretsUnreadable");
+    assert!(standby.keys("status", 1).contains("KMS"));
+    for path in [format!("{SHOP}/old-0"), format!("{SECRETS}/in-default")] {
+        standby.get(&path);
+    }
+    let failover = format!("sync failover {}", sites(&active, &standby));
+    let refused = standby.coffer(&failover);
+    assert!(refused.code == 1 && refused.stderr.contains("key-two"), "{refused:?}");
 
     standby_plugin.set_keys("key-two key-one");
     let shown = await_unneeded(&active, "key-one");
     assert!(shown.contains("No live value on either site needs key-one."), "{shown}");
     assert_eq!([stored_under(&active, "key-one"), stored_under(&standby, "key-one")], [0, 0]);
 
+    active.keys("migrate", 0);
+
+    // A manager exits when its site's role changes.
+    let mut promotion = standby.start_command("failover", &failover);
+    until("the promotion", || standby.managers[0].ended().or(promotion.ended()));
+    standby.kill_managers();
+    standby.managers.push(standby.manager(""));
+    assert_eq!(promotion.wait(), 0, "{}", promotion.log());
+
     drop(replicator);
     standby_plugin.set_keys("key-two");
     standby.restart_servers();
     let all = standby.get("/api/v1/secrets");
-    assert_eq!(all["items"].as_array().map(Vec::len), Some(OLD_SECRETS + 2));
+    assert_eq!(all["items"].as_array().map(Vec::len), Some(OLD_SECRETS + 3));
 }
 
-/// Pairs the sites, and returns the replicator, which has only the documented permissions.
+/// The flags with which an administrator selects both sites.
+fn sites(active: &Cluster, standby: &Cluster) -> String {
+    format!(
+        "--assume-same-keys --source-etcd-servers={} --target-etcd-servers={} --source-kubeconfig={}",
+        active.etcd.url(),
+        standby.etcd.url(),
+        active.path("admin0").display()
+    )
+}
+
+/// Pairs the sites, and returns the replicator. It has the chart's arguments for only the required values, and only the
+/// documented permissions.
 fn pair(active: &Cluster, standby: &Cluster) -> Process {
     let roles = std::fs::read_to_string(pages::path("deploy/sync/rbac.yaml")).expect("the roles");
     for site in [active, standby] {
         site.kubectl().apply(&roles);
     }
-    let sites = |account: &str| {
-        format!(
-            "--assume-same-keys --source-etcd-servers={} --target-etcd-servers={} --kubeconfig={account}0 \
-             --source-kubeconfig={}",
-            active.etcd.url(),
-            standby.etcd.url(),
-            active.path(&format!("{account}0")).display()
-        )
-    };
+    let objects = chart::render(&format!(
+        "--set=sync.create=true,sync.source.servers={{{}}},sync.target.servers={{{}}} \
+         --set=sync.extraArgs.assume-same-keys=true,sync.sourceKubeconfigSecretName=active",
+        active.etcd.url(),
+        standby.etcd.url()
+    ));
+    let mut arguments = chart::arguments(chart::find(&objects, "Deployment", "coffer-sync"));
+    arguments.retain(|argument| !argument.starts_with("--listen"));
+    let source = active.path("coffer-sync0").display().to_string();
+    let run =
+        arguments.join(" ").replace("/etc/coffer/source/kubeconfig", &source) + " --kubeconfig=coffer-sync0";
 
-    let mut pairing = standby.start_command("pair", &format!("sync pair {}", sites("admin")));
+    let mut pairing = standby.start_command("pair", &format!("sync pair {}", sites(active, standby)));
     until("the marker", || {
         (pairing.log().contains("coffer sync run") || pairing.ended().is_some()).then_some(())
     });
-    let replicator = standby.start_command("replicator", &format!("sync run {}", sites("coffer-sync")));
+    let replicator = standby.start_command("replicator", &run);
     assert_eq!(pairing.wait(), 0, "{}", pairing.log());
     replicator
 }

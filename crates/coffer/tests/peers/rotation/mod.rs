@@ -35,7 +35,7 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
     assert!(misspelt.contains(r#"no resource ["configmap", "deployments"]"#), "{misspelt}");
     assert!(cluster.keys("plan", 0).contains("Encrypt secrets, configmaps and the other resources"));
 
-    let init = "init --keep=1 --prune-delay=2s --rate=1000 --nodes=n0,n1, --config=n0.conf";
+    let init = "init --no-escrow --keep=1 --prune-delay=2s --rate=1000 --nodes=n0,n1, --config=n0.conf";
     for line in [&format!("{init} --dry-run"), init] {
         let shown = cluster.keys(line, 0);
         for effect in
@@ -101,7 +101,7 @@ fn a_value_under_a_pruned_key_is_repaired() {
     let mut cluster = Cluster::start(1, false);
     cluster.create(SYSTEM_SECRETS, "old");
     let backup = cluster.etcd.value(STORED);
-    cluster.keys("init --resources=secrets --prune-delay=0s --rate=1000 --keep=1", 0);
+    cluster.keys("init --no-escrow --resources=secrets --prune-delay=0s --rate=1000 --keep=1", 0);
     assert_eq!(cluster.settle(), "key_1");
 
     // The manager starts while the key Secrets cannot be listed.
@@ -141,7 +141,7 @@ fn a_rollback_passes_over_a_key_that_was_cancelled() {
 #[test]
 fn a_request_that_follows_another_before_the_manager_acts_does_what_was_asked() {
     let mut cluster = Cluster::start(1, false);
-    cluster.keys("init --prune-delay=0s --rate=1000", 0);
+    cluster.keys("init --no-escrow --prune-delay=0s --rate=1000", 0);
     cluster.settle();
     cluster.keys("rotate --wait", 0);
     for (commands, key) in [
@@ -196,7 +196,7 @@ spec: {policyName: quote, validationActions: [Deny]}
 fn a_migration_survives_a_kill_and_keeps_the_key_of_a_denied_object() {
     let count: u64 = if is_full() { 10_000 } else { 20 };
     let mut cluster = Cluster::start(1, false);
-    cluster.keys("init --resources=secrets --prune-delay=0s --rate=1000 --keep=1", 0);
+    cluster.keys("init --no-escrow --resources=secrets --prune-delay=0s --rate=1000 --keep=1", 0);
     assert_eq!(cluster.settle(), "key_1");
 
     (0..count).for_each(|index| cluster.create(SECRETS, &format!("s{index:05}")));

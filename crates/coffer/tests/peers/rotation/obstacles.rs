@@ -22,7 +22,7 @@ fn a_blocked_migration_names_its_objects_and_the_advised_command_shows_why() {
         until("a rejection", || cluster.send(0, "PATCH", &path, &json!({})).err());
     }
 
-    cluster.keys("init --rate=1000", 0);
+    cluster.keys("init --no-escrow --rate=1000", 0);
     let status = cluster.status("the obstacles", |status| status["migration"]["failed"] == 2);
     let message = status["migration"]["message"].as_str().expect("a message");
     assert!(message.contains("secrets/gone/left, configmaps/default/legacy"), "{message}");
@@ -41,7 +41,7 @@ fn a_blocked_migration_names_its_objects_and_the_advised_command_shows_why() {
     for index in 0..20 {
         cluster.create(CONFIG_MAPS, &format!("filler-{index}"));
     }
-    cluster.keys("init --rate=1", 0);
+    cluster.keys("init --no-escrow --rate=1", 0);
     let retrying = cluster.status("a retry", |status| status["migration"]["checkpoint"].is_object());
     assert_eq!(retrying["migration"]["state"], "Failed");
     assert!(cluster.keys("status", 1).contains("MigrationFailed"));
@@ -50,7 +50,7 @@ fn a_blocked_migration_names_its_objects_and_the_advised_command_shows_why() {
 #[test]
 fn two_rotate_commands_both_succeed() {
     let mut cluster = Cluster::start(1, false);
-    cluster.keys("init --prune-delay=0s --rate=1000", 0);
+    cluster.keys("init --no-escrow --prune-delay=0s --rate=1000", 0);
     cluster.settle();
 
     cluster.agents[0].kill();

@@ -37,6 +37,7 @@ use super::layout::KeyId;
 use super::manager::Readiness;
 use super::material::KeySecret;
 use super::status::{DeployState, HEARTBEAT, is_recent};
+use crate::kms_health::KmsHealth;
 
 /// The first pause between two checks for a reload. Coffer's server reloads within milliseconds.
 const FIRST_CHECK: Duration = Duration::from_millis(20);
@@ -115,6 +116,9 @@ impl Agent {
             Ok(failure) => self.classify(&config, &report, failure, memory),
             Err(error) => (DeployState::UpdateFailed, error.to_string()),
         };
+
+        let kms_works = if report.has_kms() { self.kms_works().await } else { None };
+        report.evidence.get_or_insert_default().kms_works = kms_works;
 
         // The stored time is used for the comparison, so that the time alone does not count as a change.
         report.stamp(orders.stored.observed_at.unwrap_or_default());
@@ -223,6 +227,15 @@ impl Agent {
             Ok(text) => (Some(Scrape::Read(Metrics::parse(&text))), None),
             Err(error) if matches!(error.code, 0 | 429 | 500..) => (Some(Scrape::Unreachable), Some(error)),
             Err(error) => (Some(Scrape::Denied), Some(error)),
+        }
+    }
+
+    /// Whether the KMS plugins of this node's server work. Returns `None` if the server does not say.
+    async fn kms_works(&self) -> Option<bool> {
+        match KmsHealth::read(&self.server, &*self.clock).await.ok()? {
+            KmsHealth::Works => Some(true),
+            KmsHealth::Fails => Some(false),
+            KmsHealth::Absent => None,
         }
     }
 

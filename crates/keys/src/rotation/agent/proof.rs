@@ -46,7 +46,7 @@ pub struct Metrics {
     /// The time at which a configuration was last loaded, in Unix seconds.
     pub loaded_at: Option<i64>,
     /// The key with which the server writes through each KMS v2 plugin.
-    pub(super) plugin_keys: Vec<PluginKey>,
+    pub(in crate::rotation) plugin_keys: Vec<PluginKey>,
 }
 
 impl Metrics {

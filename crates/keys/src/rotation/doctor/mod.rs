@@ -33,6 +33,9 @@ pub enum Subject {
     Reload,
     /// Every API server would see a replaced encryption file, which it does not if only the file is mounted.
     Mount,
+    /// The KMS plugins of the API server work. It is checked only if there is one.
+    #[serde(rename = "KMS")]
+    Kms,
     /// The CRDs are installed.
     #[serde(rename = "CRDs")]
     Crds,
@@ -144,6 +147,7 @@ fn checks(site: &Site, role: Option<Role>) -> Vec<Check> {
             !matches!(subject, Subject::Distribution | Subject::Reload | Subject::Mount)
         });
     }
+    findings.extend(servers::kms(site).map(|finding| (Subject::Kms, finding)));
     findings.extend(rotation::checks(site));
     findings.into_iter().map(|(subject, finding)| check(role, subject, finding)).collect()
 }

@@ -165,11 +165,13 @@ fn standby_report(active: &Site) -> Finding {
     let report = object.and_then(|object| serde_json::from_str::<StandbyReport>(payload(object)).ok());
     let is_current =
         report.is_some_and(|report| is_recent(report.observed_at.parse().ok(), active.now, STALE_AFTER));
-    let policy = &config(active)?.spec.deterministic.activation_policy;
+    let config = config(active)?;
+    let policy =
+        config.spec.deterministic.activation_policy(is_current || config.status.standby_has_reported);
 
     let absent = "the Active has no current report of the Standby";
     let fix = "add --source-kubeconfig to coffer sync run";
-    match (is_current, policy.as_str()) {
+    match (is_current, policy) {
         (false, _) if follows_kms(active) => {
             Err(failed(format!("{absent}, which must read a new key ID first"), fix))
         }

@@ -7,6 +7,8 @@ use std::path::Path;
 use serde_json::Value as Json;
 
 use super::{Concern, Finding, Site, failed, known, unknown, warning};
+use crate::kms_health::{self, KmsHealth};
+use crate::rotation::agent::shows_kms;
 use crate::rotation::kinds::{Config, text};
 
 pub(super) const CONFIG_FLAG: &str = "--encryption-provider-config";
@@ -63,6 +65,19 @@ pub(super) fn encryption(site: &Site) -> Finding {
         Some(HASH_SINCE..) => failed("the server has loaded no encryption file", fix),
         _ => unknown("the server's metrics show no encryption file", fix),
     })
+}
+
+/// Checks the KMS of the server that responded; the agents report on the others. Returns `None` without a sign of a
+/// plugin, because a server that reloads its file passes that check even if it has none.
+pub(super) fn kms(site: &Site) -> Option<Finding> {
+    let has_kms = site.metrics.as_deref().is_ok_and(shows_kms)
+        || matches!(&site.config, Ok(Some(config)) if config.has_kms());
+    match &site.kms {
+        Ok(KmsHealth::Fails) => Some(Err(failed("the API server's KMS does not work", kms_health::REMEDY))),
+        Ok(KmsHealth::Works) if has_kms => Some(Ok("the API server's plugins are healthy".to_owned())),
+        Err(concern) if has_kms => Some(Err(concern.clone())),
+        _ => None,
+    }
 }
 
 pub(super) fn reload(site: &Site) -> Finding {

@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 
 use super::{Fact, unknown};
 use crate::escrow::lease::NodeEscrow;
+use crate::kms_health::KmsHealth;
 use crate::pair;
 use crate::rotation::confirm::{orphaned_file, verify_conditions};
 use crate::rotation::kinds::{
@@ -59,6 +60,8 @@ pub struct Site {
     /// The metrics of the one server that responded.
     pub(super) metrics: Fact<String>,
     pub(super) health_checks: Fact<String>,
+    /// That server's check of its KMS plugins.
+    pub(super) kms: Fact<KmsHealth>,
     /// The number of running API servers, counted by their identity Leases.
     pub(super) running_servers: Fact<usize>,
     pub(super) missing_crds: Fact<Vec<String>>,
@@ -115,11 +118,12 @@ impl Site {
         };
 
         // Read what concerns the servers and their keys. The escrow is each node's encrypted copy of its keys.
-        let (platform, (config, root), metrics, health_checks, running_servers, missing_crds, escrows) = tokio::join!(
+        let (platform, (config, root), metrics, health_checks, kms, running_servers, missing_crds, escrows) = tokio::join!(
             Platform::read(api, clock),
             settings,
             get_text("/metrics"),
             get_text("/livez?verbose"),
+            fact(clock, "the health of the KMS", KmsHealth::read(api.client(), clock)),
             fact(clock, "the servers' Leases", running_servers(api, clock)),
             fact(clock, "the CRDs", missing_crds(api)),
             fact(clock, "the escrow", NodeEscrow::list(api)),
@@ -152,6 +156,7 @@ impl Site {
             denied_for_pair,
             metrics,
             health_checks,
+            kms,
             running_servers,
             missing_crds,
             config,
@@ -215,7 +220,9 @@ async fn config(api: &Api, clock: &dyn Clock) -> Result<Option<Config>, ApiError
     match Config::get(api).await {
         Ok(mut config) => {
             let servers = config.status.server_starts.clone();
-            verify_conditions(api, &mut config.status.conditions, servers.as_deref(), clock.now()).await;
+            let has_kms = config.has_kms();
+            verify_conditions(api, &mut config.status.conditions, servers.as_deref(), has_kms, clock.now())
+                .await;
             Ok(Some(config))
         }
         Err(Error::NotConfigured) => Ok(None),

@@ -88,7 +88,7 @@ pub(super) struct Probe {
 
 impl Standby {
     /// Whether a replicator has reported, so that a test Secret can be expected to reach the Standby.
-    fn has_reported(&self) -> bool {
+    pub(super) fn has_reported(&self) -> bool {
         !matches!(self, Self::Absent | Self::Unreported)
     }
 

@@ -11,6 +11,8 @@
 
 use std::time::Duration;
 
+use coffer_types::time::Timestamp;
+
 use super::approval::standby_has_loaded;
 use super::{Event, Machine, Request, Step, Strategy, Target, View, Wait, acknowledge, pending_request};
 use crate::rotation::layout::{KeyId, revision_of};
@@ -109,7 +111,7 @@ impl Machine {
         }
 
         let is_scheduled = policy.strategy != Strategy::Plaintext
-            && state.rotated_at.is_some_and(|at| policy.interval <= view.since(at))
+            && state.rotated_at.is_some_and(|at| is_overdue(view, at))
             && state.failed_over_at.is_none_or(|at| FAILOVER_HOLD <= view.since(at));
         let causes = [
             (state.plan.write.is_none(), "first key"),
@@ -152,13 +154,17 @@ impl Machine {
                 // A rollback to the current write key cancels a rotation. The key keeps its age, unless it is so
                 // old that the schedule would start the rotation again.
                 let is_kept = state.plan.write.as_ref() == Some(key);
-                let kept_since =
-                    state.rotated_at.filter(|at| is_kept && view.since(*at) < view.policy.interval);
+                let kept_since = state.rotated_at.filter(|at| is_kept && !is_overdue(view, *at));
                 state.promote(key);
                 state.rotated_at = kept_since;
             }),
         }
     }
+}
+
+/// Whether the schedule replaces a key whose rotation ended at `rotated_at`.
+fn is_overdue(view: &View<'_>, rotated_at: Timestamp) -> bool {
+    view.policy.interval.is_some_and(|interval| interval <= view.since(rotated_at))
 }
 
 /// Records the start of a rotation or rollback to `target`, and the ID of the request that caused it, if any.

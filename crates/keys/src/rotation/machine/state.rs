@@ -90,7 +90,7 @@ impl State {
             return None;
         }
 
-        let scheduled = self.rotated_at?.checked_add(policy.interval).ok()?;
+        let scheduled = self.rotated_at?.checked_add(policy.interval?).ok()?;
         let held_until = self.failed_over_at.and_then(|at| at.checked_add(FAILOVER_HOLD).ok());
         let start = held_until.map_or(scheduled, |until| until.max(scheduled));
         match policy.strategy {

@@ -34,8 +34,8 @@ pub struct Policy {
     pub lineage: String,
     /// The resources to encrypt.
     pub resources: Vec<String>,
-    /// The time from the end of one rotation to the start of the next.
-    pub interval: Duration,
+    /// The time from the end of one rotation to the start of the next; `None` without a schedule.
+    pub interval: Option<Duration>,
     /// The number of newest keys that stay even when unused.
     pub keep: usize,
     /// The longest time that a write can be in flight.
@@ -44,6 +44,15 @@ pub struct Policy {
     pub replace_kms: bool,
     /// Whether rotation is paused.
     pub paused: bool,
+}
+
+impl Policy {
+    /// Whether changing the settings from `old` to these starts a rotation.
+    pub(crate) fn starts_rotation_after(&self, old: Option<&Self>) -> bool {
+        old.is_none_or(|old| {
+            old.lineage != self.lineage || self.resources.iter().any(|name| !old.resources.contains(name))
+        })
+    }
 }
 
 /// One API server, as its agent last reported it.

@@ -85,7 +85,7 @@ impl Counter<'_> {
         let Some(target) = self.target.filter(|target| writer == Some(&target.plugin)) else { return };
         let is_current =
             stored_with == target.plugin && key_id.is_some_and(|id| key_id_hash(&id) == target.key_id_hash);
-        if !is_current && self.must_rewrite(name) {
+        if !is_current && self.must_rewrite(resource, name) {
             self.census.stale += 1;
             if self.census.stale_names.len() < NAMED_FAILURES {
                 self.census.stale_names.push(format!("{resource}/{}", name.escape_debug()));
@@ -94,10 +94,10 @@ impl Counter<'_> {
     }
 
     /// Whether this site is the one to rewrite an object. The Active rewrites those that are replicated.
-    fn must_rewrite(&self, name: &str) -> bool {
+    fn must_rewrite(&self, resource: &str, name: &str) -> bool {
         self.observed.role == Role::Active
             || name
                 .split_once('/')
-                .is_some_and(|(namespace, name)| self.observed.peer.is_local(namespace, name))
+                .is_some_and(|(namespace, name)| self.observed.peer.is_local(resource, namespace, name))
     }
 }

@@ -4,14 +4,16 @@ use coffer_crypto::derive::Algorithm;
 use coffer_types::time::Timestamp;
 
 use super::observe::Observed;
-use crate::pair;
 use crate::rotation::kms::{Action, Follower, IF_GONE, Probe, Standby};
 use crate::rotation::layout::{KeyId, manages, names};
-use crate::rotation::machine::{Approval, Concern, Guard, Problem, RESTORED, Step, Strategy, View, Wait};
+use crate::rotation::machine::{
+    Approval, Concern, Guard, Members, Problem, RESTORED, Step, Strategy, View, Wait,
+};
 use crate::rotation::report::Phase;
 use crate::rotation::role::Role;
 use crate::rotation::spec::format_millis;
-use crate::rotation::status::{Condition, STALE_AFTER, Status, is_recent};
+use crate::rotation::status::{Condition, KMS_HEALTHY, NodeStatus, STALE_AFTER, Status, is_recent};
+use crate::{kms_health, pair};
 
 /// The content of a condition, without its type and time. A check that finds nothing wrong returns none.
 struct Finding {
@@ -65,6 +67,8 @@ pub(super) fn of_local_keys(
         ),
     ];
 
+    findings.extend(kms_healthy(&observed.members));
+
     if observed.derivation.root.is_some() {
         let newest = || observed.derivation.bundles.last()?.key.as_ref().err().cloned();
         findings.push(("Derived", root_problem(observed).or_else(newest).map(Finding::from)));
@@ -113,10 +117,33 @@ pub(super) fn of_kms(
         ("Deployed", observed.members.concern(observed.now).map(Finding::from)),
         ("Audited", audited),
     ];
+    findings.extend(kms_healthy(&observed.members));
     if observed.role == Role::Standby || observed.peer.kms != Standby::Absent {
         findings.push(("Paired", paired_through_kms(observed, follower)));
     }
     findings.into_iter().map(|(kind, finding)| condition(kind, finding, status, observed.now)).collect()
+}
+
+/// The condition `KMSHealthy`, if some node's file has a KMS plugin.
+fn kms_healthy(members: &Members) -> Option<(&'static str, Option<Finding>)> {
+    let nodes_with = |result: Option<bool>| {
+        let works = |report: &NodeStatus| report.evidence.as_ref().and_then(|evidence| evidence.kms_works);
+        members.named(|report| report.has_kms() && works(report) == result).join(", ")
+    };
+    let [working, failing, unchecked] = [Some(true), Some(false), None].map(nodes_with);
+
+    let finding = if !failing.is_empty() {
+        Some(failed("KMSUnavailable", format!("the KMS does not work on {failing}; {}", kms_health::REMEDY)))
+    } else if !unchecked.is_empty() {
+        let message =
+            format!("the KMS was not checked on {unchecked}; upgrade the agent, or see the server's /readyz");
+        Some(unknown("KMSUnchecked", message))
+    } else if working.is_empty() {
+        return None;
+    } else {
+        None
+    };
+    Some((KMS_HEALTHY, finding))
 }
 
 /// The reason for which the Standby may be unable to read what the Active writes through its KMS.

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
-use serde_json::{Value as Json, json};
 
 use super::migration::Pass;
 use super::observe::Observed;
@@ -13,11 +11,12 @@ use super::{Manager, census, conditions, summary};
 use crate::pair::KMS_PROBE;
 use crate::rotation::Error;
 use crate::rotation::deadline::{REQUEST_TIMEOUT, within};
-use crate::rotation::kinds::{FIELD_MANAGER, NAMESPACE, create};
+use crate::rotation::kinds::NAMESPACE;
 use crate::rotation::kms::{Action, Facts, Target};
 use crate::rotation::machine::Problem;
 use crate::rotation::report::Phase;
 use crate::rotation::spec::LOCAL_KEYS_MANAGED;
+use crate::rotation::standby_proof::write_probe;
 use crate::rotation::status::{HistoryEntry, Status};
 
 impl Leader<'_> {
@@ -132,20 +131,6 @@ fn obstacle(observed: &Observed) -> Option<Problem> {
         return Some(Problem::new("SpecInvalid", LOCAL_KEYS_MANAGED));
     }
     observed.view().ambiguous_role()
-}
-
-/// Writes the Secret with which the Standby proves that it can read the current key ID.
-/// The Secret holds only the time, so that each write changes it and encrypts it again.
-async fn write_probe(api: &Api, now: Timestamp) -> Result<(), ApiError> {
-    let probe = json!({
-        "metadata": {"name": KMS_PROBE, "labels": {"coffer.dev/internal": "kms-probe"}},
-        "stringData": {"writtenAt": now},
-    });
-    let key = ObjectKey::new(NAMESPACE, KMS_PROBE);
-    match api.merge_patch::<Json>(&SECRETS, &key, "", &probe, FIELD_MANAGER).await {
-        Err(error) if error.is_not_found() => create(api, &SECRETS, probe).await,
-        result => result.map(drop),
-    }
 }
 
 /// Records a successful migration in the status.

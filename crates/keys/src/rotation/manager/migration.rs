@@ -15,8 +15,6 @@ use crate::rotation::status::Migration;
 pub(super) const NAMED_FAILURES: usize = 20;
 /// The time that one page may take at the configured rate, which limits the size of pages.
 const PAGE_SECONDS: u32 = 5;
-/// The ConfigMap that each site publishes for itself in every namespace, so that it is not replicated.
-const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// One pass of a migration, which rewrites all objects of some resources under the write key.
 #[derive(Clone, Copy)]
@@ -119,8 +117,7 @@ impl Objects for OwnObjects<'_> {
         let mut page = self.client.page(resource, limit, token).await?;
         if self.observed.role == Role::Standby {
             page.objects.retain(|Listed { key, .. }| {
-                self.observed.peer.is_local(&key.namespace, &key.name)
-                    || (resource == "configmaps" && key.name == ROOT_CA)
+                self.observed.peer.is_local(resource, &key.namespace, &key.name)
             });
         }
         Ok(page)

@@ -21,6 +21,8 @@ use crate::rotation::status::{STALE_AFTER, is_recent};
 
 /// The namespaces that count as not replicated to a Standby, if the replicator has published no list.
 const ALWAYS_LOCAL: [&str; 2] = ["kube-system", "kube-public"];
+/// The ConfigMap that each site publishes for itself in every namespace, so that it is not replicated.
+const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// Everything that the key manager has read from the cluster for one step.
 pub(super) struct Observed {
@@ -78,6 +80,7 @@ pub(super) struct Peer {
     pub(super) keyring: Option<Keyring>,
     pub(super) problem: Option<pair::Problem>,
     local_namespaces: Vec<String>,
+    local_config_maps: Vec<String>,
     /// What the Standby can read of a shared KMS.
     pub(super) kms: Standby,
     /// Whether the Standby's report exists but is old or unreadable.
@@ -117,6 +120,9 @@ impl Observed {
             Role::Standby => Peer::from_marker(&marker),
         };
         let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
+
+        // The default approval depends on the Standby. The settings are valid, so this only replaces that.
+        let policy = config.spec.policy_of_site(policy.paused, peer.kms.has_reported()).unwrap_or(policy);
 
         // Prepare the state machine's input, which has only the IDs of keys and never their bytes. A bundle is the
         // public seed from which one key is derived.
@@ -237,7 +243,12 @@ impl Derivation {
 impl Peer {
     /// Whether an object on the Standby is that site's own, and not replicated. The Secret that tests the Standby's KMS
     /// is replicated although the rest of its namespace is not.
-    pub(super) fn is_local(&self, namespace: &str, name: &str) -> bool {
+    pub(super) fn is_local(&self, resource: &str, namespace: &str, name: &str) -> bool {
+        if resource == "configmaps"
+            && (name == ROOT_CA || self.local_config_maps.iter().any(|local| local == name))
+        {
+            return true;
+        }
         let is_local_namespace = match self.local_namespaces.as_slice() {
             [] => ALWAYS_LOCAL.contains(&namespace),
             listed => listed.iter().any(|local| local == namespace),
@@ -258,6 +269,7 @@ impl Peer {
             keyring,
             problem: status.problem,
             local_namespaces: status.local_namespaces,
+            local_config_maps: status.local_config_maps,
             ..Self::default()
         }
     }
@@ -298,4 +310,25 @@ async fn is_replicating(api: &Api, now: Timestamp) -> Result<bool, ApiError> {
 
 fn payload(config_map: &Json) -> &str {
     config_map["data"][pair::DATA_KEY].as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_standby_rewrites_the_config_maps_that_its_preset_leaves_out() {
+        let status = json!({"localNamespaces": ["kube-system"], "localConfigMaps": ["istio-ca-root-cert"]});
+        let peer = Peer::from_marker(&json!({"data": {pair::DATA_KEY: status.to_string()}}));
+        for (resource, name, expected) in [
+            ("configmaps", "istio-ca-root-cert", true),
+            ("configmaps", ROOT_CA, true),
+            ("configmaps", "settings", false),
+            ("secrets", "istio-ca-root-cert", false),
+        ] {
+            assert_eq!(peer.is_local(resource, "shop", name), expected, "{resource}/{name}");
+        }
+    }
 }

@@ -9,7 +9,7 @@ use crate::pair::Keyring;
 use crate::rotation::kinds::Config;
 use crate::rotation::layout::{KeyId, distinct, names};
 use crate::rotation::machine::{Approval, Cleared, Counts, Event, Guard, Step, Strategy, View, Wait};
-use crate::rotation::report::{Key, Phase, unsaved};
+use crate::rotation::report::{Key, Phase, Report, unsaved};
 use crate::rotation::status::{HistoryEntry, Migration, NodeKey, Status};
 
 /// The most entries that the history keeps, which is enough for about fifteen rotations.
@@ -72,6 +72,7 @@ pub(super) fn describe_site(
     let processes = observed.members.reports.iter().filter_map(|(_, report)| report.process());
     status.server_starts = Some(processes.map(|(_, started)| started).collect());
     status.missing_nodes.clone_from(&observed.members.missing);
+    status.standby_has_reported = observed.peer.kms.has_reported();
 }
 
 /// Appends an entry to the history, and drops the oldest beyond its length.
@@ -222,6 +223,7 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
     // Each of these collects the series of one gauge. `number` adds a series with its label values.
     let mut revision = Counted::default();
     let mut phase = Counted::default();
+    let mut verdict = Counted::default();
     let mut healthy = Counted::default();
     let mut objects = Counted::default();
     let mut rotated = Counted::default();
@@ -237,6 +239,7 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
         }
         if let Some(time) = status.observed_at {
             heartbeat.number(&[], time.as_second() as f64);
+            verdict.number(&[&format!("{:?}", Report::of(config, status).verdict(time).health)], 1.0);
         }
         // These are the keys that would be lost with the nodes.
         at_risk.number(&[], unsaved(config, status).len() as f64);
@@ -266,6 +269,7 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
     gauge("coffer_keys_revision", "Revision of the write key.", &[], revision);
     gauge("coffer_keys_unsaved", "Keys that are not escrowed, exported or derived.", &[], at_risk);
     gauge("coffer_keys_phase", "1 for the current phase of key rotation.", &["phase"], phase);
+    gauge("coffer_keys_health", "1 for the verdict of coffer keys status.", &["health"], verdict);
     gauge("coffer_keys_condition", "1 if the condition is healthy.", &["type", "reason"], healthy);
     gauge(
         "coffer_keys_objects",

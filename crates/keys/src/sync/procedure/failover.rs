@@ -13,11 +13,12 @@ use super::secrets::SecretComparison;
 use super::site::{HANDOVER, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
+use crate::kms_health;
 use crate::pair::{DATA_KEY, MarkerStatus, Reason};
 use crate::rotation::control;
 use crate::sync::promotion::Promotion;
 use crate::sync::readability::{self, Readability};
-use crate::sync::{Link, Rules};
+use crate::sync::{KeyProof, Link, Rules};
 
 /// The time that an Active which the user has declared lost gets to respond, before it counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +51,8 @@ struct Planned {
     /// Whether the Standby's API server could decrypt its values at the start of this run. Each later comparison of the
     /// sites tests that again.
     readability: Option<Readability>,
+    /// Whether the Standby has values under a KMS, and this run has no check of that KMS which is newer than itself.
+    awaits_kms: bool,
 }
 
 impl Failover {
@@ -66,6 +69,7 @@ impl Failover {
             confirmed: false,
             handed_over: false,
             readability: None,
+            awaits_kms: false,
         };
         Self { standby, clock, mode: Mode::Planned(Box::new(planned)), facts: Facts::default() }
     }
@@ -161,17 +165,33 @@ impl Planned {
             confirmed: self.confirmed,
             lacks_jobs,
         };
-        let steps = decide::failover(facts, &active_site)?;
+        let mut steps = decide::failover(facts, &active_site)?;
 
         // Readability is tested before the first step, so that a failure leaves both sites as they are.
-        if self.readability.is_none() && steps.contains(&Step::Compare) {
-            let readability = self.prove_readability(standby).await?;
-            if let Some(cause) = readability.failure() {
-                return Err(Stopped::refused(cause, readability.advice()));
-            }
-            self.readability = Some(readability);
+        if self.readability.is_none()
+            && steps.iter().any(|step| matches!(step, Step::Compare | Step::CompareAgain(_)))
+        {
+            self.awaits_kms =
+                readability::needs_kms(&self.link, &self.coverage(standby).await?.rules).await?;
+            self.readability = Some(self.require_readability(standby).await?);
+        }
+        if self.awaits_kms {
+            steps.insert(0, Step::CheckKms);
         }
         Ok(steps)
+    }
+
+    /// Fails unless the Standby reads its Secrets. If its keys are only assumed, nothing else shows that it can, so
+    /// this also fails if the test is not possible.
+    async fn require_readability(&self, standby: &Site) -> Result<Readability, Stopped> {
+        let readability = self.prove_readability(standby).await?;
+        if let Some(cause) = readability.failure() {
+            return Err(Stopped::refused(cause, readability.advice()));
+        }
+        match readability.caveat().filter(|_| matches!(self.link.proof, KeyProof::Assumed)) {
+            Some(cause) => Err(Stopped::refused(cause, "use the kubeconfig of the Standby's administrator")),
+            None => Ok(readability),
+        }
     }
 
     async fn prove_readability(&self, standby: &Site) -> Result<Readability, Stopped> {
@@ -222,6 +242,11 @@ impl Planned {
         match step {
             Step::Fence(_) => fence::apply(&self.active.api).await?,
             Step::Withdraw => standby.delete(&Promotion::key(), "").await?,
+            Step::CheckKms => {
+                self.link.clock.sleep(kms_health::SERVER_CACHE).await;
+                self.require_readability(standby).await?;
+                self.awaits_kms = false;
+            }
             Step::Pause => pause::set(&self.active.api, true).await?,
             Step::Compare => match self.compare(standby).await? {
                 Ok(revision) => self.compared = Some(revision),

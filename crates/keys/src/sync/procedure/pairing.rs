@@ -14,6 +14,7 @@ use super::secrets::SecretComparison;
 use super::site::{HANDOVER, MANAGER, PAIRING, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, kms, pause, stores};
+use crate::pair::{DATA_KEY, NO_REPORT};
 use crate::rotation::agent::create_private;
 use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
@@ -283,7 +284,7 @@ impl<'a> Pairing<'a> {
             return Ok(Some(difference));
         }
         if self.is_unmanaged() {
-            return Ok(None);
+            return self.missing_report().await;
         }
 
         let clock = &*self.link.clock;
@@ -298,7 +299,12 @@ impl<'a> Pairing<'a> {
             return Ok(Some(format!("{}; {}", failed.message, failed.fix.unwrap_or_default())));
         }
 
-        let silent = self.active.get(&standby_report()).await?.is_none();
+        self.missing_report().await
+    }
+
+    async fn missing_report(&self) -> Result<Option<String>, Stopped> {
+        let report = self.active.get(&standby_report()).await?;
+        let silent = report.is_none_or(|report| report["data"][DATA_KEY] == NO_REPORT);
         Ok(silent.then(|| "The Active has no report; add --source-kubeconfig to coffer sync run.".to_owned()))
     }
 

@@ -26,6 +26,8 @@ pub(super) enum Step {
     /// Records that the pairing is complete. It is the last step if Coffer does not manage the sites' keys.
     RecordPairing,
     Withdraw,
+    /// Tests the Standby again, once its API server can no longer repeat a check of its KMS from before this run.
+    CheckKms,
     Pause,
     Compare,
     /// Marks the Active as a Standby. The number is the Active's revision at which the sites were consistent.
@@ -78,6 +80,7 @@ impl fmt::Display for Step {
             Self::Withdraw => {
                 write!(out, "Withdraw the unfinished promotion, so that replicators can start.")
             }
+            Self::CheckKms => write!(out, "Wait 20 seconds for a new check of the Standby's KMS."),
             Self::Pause => write!(out, "Pause rotation on the Active."),
             Self::Compare => write!(out, "Wait until the sites are consistent."),
             Self::HandOver(_) => write!(out, "Mark the Active as a Standby."),

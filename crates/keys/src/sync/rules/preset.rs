@@ -127,7 +127,9 @@ impl Rules {
     /// Returns the JSON for the Standby's marker ConfigMap: `status`, the preset, and the unreplicated namespaces, in
     /// which the Standby's admission policy allows Jobs.
     pub(in crate::sync) fn published(&self, status: MarkerStatus) -> Json {
-        let mut status = json!(MarkerStatus { local_namespaces: self.local_namespaces.clone(), ..status });
+        let local_config_maps = Vec::from_iter((self.preset == Preset::Standard).then(|| MESH_CA.to_owned()));
+        let local_namespaces = self.local_namespaces.clone();
+        let mut status = json!(MarkerStatus { local_namespaces, local_config_maps, ..status });
         status[FIELD] = json!(self.preset);
         status
     }
@@ -136,6 +138,17 @@ impl Rules {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_marker_names_exactly_the_config_maps_that_are_not_copied() {
+        for preset in [Preset::Standard, Preset::Legacy] {
+            let rules = preset.rules("/registry/", None);
+            let status =
+                MarkerStatus::deserialize(rules.published(MarkerStatus::default())).expect("a status");
+            let is_copied = rules.copies(format!("/registry/configmaps/shop/{MESH_CA}").as_bytes());
+            assert_eq!(status.local_config_maps, Vec::from_iter((!is_copied).then_some(MESH_CA)));
+        }
+    }
 
     #[test]
     fn the_reference_lists_all_that_a_preset_leaves_out() {

@@ -117,7 +117,7 @@ impl Site {
                 strategy,
                 lineage: "first".into(),
                 resources: RESOURCES.map(String::from).to_vec(),
-                interval: Duration::from_secs(168 * 3600),
+                interval: Some(Duration::from_secs(168 * 3600)),
                 keep: 8,
                 prune_delay: Duration::from_secs(LONGEST_WRITE),
                 replace_kms: false,

@@ -91,6 +91,10 @@ pub(crate) struct Migrate {
     #[arg(long, value_name = "FILE")]
     pub(crate) checkpoint: Option<PathBuf>,
 
+    /// Migrate although the Standby has not read a value under the current key of the KMS
+    #[arg(long)]
+    pub(crate) ignore_standby: bool,
+
     /// Send server-side dry-run requests; nothing is written
     #[arg(long)]
     pub(crate) dry_run: bool,

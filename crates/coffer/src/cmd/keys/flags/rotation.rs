@@ -101,7 +101,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     pub(crate) resources: Option<Vec<String>>,
 
-    /// Time between rotations, at least 1h [initially: 168h]
+    /// Time between rotations, at least 1h; 0s for no schedule [initially: 168h]
     #[arg(long, value_name = "DURATION")]
     pub(crate) rotation_interval: Option<String>,
 
@@ -133,7 +133,8 @@ pub(crate) struct Init {
     #[arg(long, value_name = "NAME")]
     pub(crate) root_secret: Option<String>,
 
-    /// Approve derived keys after a delay, by hand, or when the Standby is ready [initially: timed]
+    /// Approve derived keys after a delay, by hand, or when the Standby is ready [initially: ready once a Standby has
+    /// reported, and timed until then]
     #[arg(long, value_name = "POLICY", value_parser = ["timed", "manual", "ready"])]
     pub(crate) approval: Option<String>,
 
@@ -148,6 +149,10 @@ pub(crate) struct Init {
     /// A node's EncryptionConfiguration, to show the change of each rule; it is only read
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+
+    /// Create random keys without escrow; you must then save the encryption file after each rotation
+    #[arg(long)]
+    pub(crate) no_escrow: bool,
 
     /// Print the changes, the CRDs and the EtcdEncryptionConfig instead of applying them
     #[arg(long)]
@@ -183,6 +188,10 @@ pub(crate) struct Rotate {
     /// Use a new key without waiting for approval or for an unfinished migration
     #[arg(long)]
     pub(crate) emergency: bool,
+
+    /// Create a random key without escrow; you must then save the encryption file again
+    #[arg(long)]
+    pub(crate) no_escrow: bool,
 
     #[command(flatten)]
     pub(crate) change: Change,

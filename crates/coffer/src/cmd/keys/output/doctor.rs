@@ -47,6 +47,7 @@ fn lines(check: &Check, paint: Paint) -> String {
 fn subject(check: &Check) -> String {
     match check.subject {
         Subject::Crds => "CRDs".to_owned(),
+        Subject::Kms => "KMS".to_owned(),
         other => format!("{other:?}"),
     }
 }

@@ -18,9 +18,6 @@ use crate::exit::Failure;
 use crate::flags::{Global, Output};
 use crate::print::{self, document, put};
 
-pub(crate) const NO_MANAGER: &str =
-    "No manager has reported in the last 5 minutes. Start one with: coffer keys run";
-
 /// Prints the form that `-o` selects: the text `table`, the list `names`, or `data` as JSON or YAML.
 pub(crate) fn by_output(
     global: &Global,
@@ -60,11 +57,8 @@ pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result
         };
         text += &format!("\n{reason}: {}\n", condition.message);
     }
-    for warning in &report.warnings {
+    for warning in &report.verdict(now).warnings {
         text += &format!("\n{}: {warning}\n", paint.bold("Warning"));
-    }
-    if !report.is_current(now) {
-        text += &format!("\n{NO_MANAGER}\n");
     }
 
     by_output(global, report, &text, &lines(report.keys.iter().map(|key| &key.name)))

@@ -1,0 +1,63 @@
+//! Finds the changes after which new backups would need a key that nobody has saved.
+//!
+//! A random key exists only on the nodes unless it is escrowed, so a saved copy of the encryption file decrypts nothing
+//! in the next backup. A schedule of random keys that already exists is left alone: its owner has accepted that.
+
+use coffer_runtime::api::Api;
+use coffer_types::time::Timestamp;
+use serde::Deserialize as _;
+use serde_json::Value as Json;
+
+use super::Error;
+use super::kinds::Config;
+use super::machine::{Policy, Strategy};
+use super::report::escrow_recipients;
+use super::spec::Spec;
+use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
+
+/// What a user is about to do.
+#[derive(Debug, Clone, Copy)]
+pub enum Change<'a> {
+    /// Request a rotation under the present settings.
+    Rotate,
+    /// Apply this EtcdEncryptionConfig.
+    Configure(&'a Json),
+}
+
+/// Whether `change` leads to a key that is neither escrowed nor derived from a root.
+pub async fn outdates_saved_keys(api: &Api, change: Change<'_>, now: Timestamp) -> Result<bool, Error> {
+    let current = match Config::get(api).await {
+        Err(Error::NotConfigured) => None,
+        config => Some(config?),
+    };
+    let old = current.as_ref().and_then(|config| random_policy(&config.spec));
+    if old.as_ref().is_some_and(|old| old.interval.is_some()) {
+        return Ok(false);
+    }
+
+    let creates_key = match change {
+        Change::Rotate => old.is_some(),
+        Change::Configure(wanted) => {
+            let spec = Spec::deserialize(&wanted["spec"]).map_err(Error::rejected)?;
+            random_policy(&spec)
+                .is_some_and(|new| new.interval.is_some() || new.starts_rotation_after(old.as_ref()))
+        }
+    };
+    if !creates_key {
+        return Ok(false);
+    }
+
+    let mut escrows = NodeEscrow::list(api).await?;
+    escrows.retain(|escrow| escrow.is_confirmed_within(STALE_AFTER, now));
+    Ok(!has_escrow(current.as_ref(), &escrows))
+}
+
+/// Whether some agent keeps an escrow: in its report or, before it has reported, in one of the `current` Leases.
+pub(super) fn has_escrow(config: Option<&Config>, current: &[NodeEscrow]) -> bool {
+    !current.is_empty() || config.is_some_and(|config| !escrow_recipients(config).is_empty())
+}
+
+/// The settings, if they are valid and generate random keys.
+fn random_policy(spec: &Spec) -> Option<Policy> {
+    spec.policy(false).ok().filter(|policy| policy.strategy == Strategy::Random && !spec.follows_kms())
+}

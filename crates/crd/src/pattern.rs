@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use coffer_lang::regex::compile;
-use regex::Regex;
+use coffer_lang::regex::{Regex, compile};
 
 /// The regular expression of a schema's `pattern`, which is compiled when it is first used.
 ///

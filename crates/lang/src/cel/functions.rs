@@ -43,13 +43,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use regex::Regex;
-
 use super::error::Error;
 use super::estimate::{CallEstimate, CallSite};
 use super::limits::Memory;
 use super::types::Type;
 use super::value::Value;
+use crate::regex::Regex;
 
 /// Functions and types that are added to an environment together.
 #[derive(Clone, Default)]

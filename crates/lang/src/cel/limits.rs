@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use regex::Regex;
-
 use super::error::Error;
+use crate::regex::Regex;
 
 /// The maximum cost of evaluating one CEL expression. Cost is Kubernetes' measure of work, in which a simple operation
 /// counts 1.

@@ -1,12 +1,18 @@
 //! Translates Go's regular expressions (RE2 syntax) for the `regex` crate, with Go's errors and size limits.
 
+mod alphabet;
 mod pattern;
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::iter::Peekable;
 use std::str::CharIndices;
+use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
+use regex_automata::meta;
+use regex_syntax::hir::Hir;
+
+use self::alphabet::Alphabet;
 
 pub use pattern::Pattern;
 
@@ -21,6 +27,31 @@ const MAX_NESTING: usize = 250;
 /// The names that `[[:name:]]` accepts.
 const ASCII_CLASSES: &str =
     "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
+
+/// A compiled pattern.
+#[derive(Clone, Debug)]
+pub struct Regex {
+    engine: meta::Regex,
+    /// The characters to which a large pattern was reduced.
+    alphabet: Option<Arc<Alphabet>>,
+}
+
+impl Regex {
+    /// Whether the pattern matches anywhere in `text`.
+    pub fn is_match(&self, text: &str) -> bool {
+        self.engine.is_match(&*self.searchable(text))
+    }
+
+    /// Returns the engine, which must search only the result of [`Self::searchable`].
+    pub(crate) fn engine(&self) -> &meta::Regex {
+        &self.engine
+    }
+
+    /// Returns the form of `text` that the engine searches. Every character keeps its offset.
+    pub(crate) fn searchable<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        self.alphabet.as_ref().map_or(Cow::Borrowed(text), |alphabet| alphabet.reduce_text(text))
+    }
+}
 
 /// Compiles a pattern in Go's dialect; the error is Go's message.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
@@ -41,16 +72,31 @@ fn translate(pattern: &str) -> Result<Translator<'_>, String> {
 }
 
 fn build(pattern: &str, translated: &str) -> (Result<Regex, String>, usize) {
-    for size in SIZE_LIMITS {
-        match RegexBuilder::new(translated).size_limit(size).dfa_size_limit(CACHE_SIZE).build() {
-            Ok(regex) => return (Ok(regex), size),
-            Err(regex::Error::CompiledTooBig(_)) => {}
-            Err(_) => {
-                return (Err(format!("error parsing regexp: invalid character class: `{pattern}`")), size);
-            }
+    let [small, larger @ ..] = SIZE_LIMITS;
+    let Ok(tree) = regex_syntax::parse(translated) else {
+        return (Err(format!("error parsing regexp: invalid character class: `{pattern}`")), small);
+    };
+    if let Some(engine) = build_within(&tree, small) {
+        return (Ok(Regex { engine, alphabet: None }), small);
+    }
+
+    let alphabet = Alphabet::of(&tree).map(Arc::new);
+    let tree = match &alphabet {
+        Some(alphabet) => alphabet.reduce_pattern(&tree),
+        None => tree,
+    };
+    for size in larger {
+        if let Some(engine) = build_within(&tree, size) {
+            return (Ok(Regex { engine, alphabet }), size);
         }
     }
     (Err("error parsing regexp: expression too large".to_owned()), SIZE_LIMITS[SIZE_LIMITS.len() - 1])
+}
+
+/// Compiles a parsed pattern, unless the result would exceed `size` bytes.
+fn build_within(tree: &Hir, size: usize) -> Option<meta::Regex> {
+    let config = meta::Config::new().nfa_size_limit(Some(size)).hybrid_cache_capacity(CACHE_SIZE);
+    meta::Builder::new().configure(config).build_from_hir(tree).ok()
 }
 
 /// Rewrites a pattern from Go's syntax to that of the `regex` crate.
@@ -253,7 +299,7 @@ impl<'p> Translator<'p> {
             'Q' => {
                 let rest = self.rest();
                 let literal = rest.find("\\E").map_or(rest, |end| &rest[..end]);
-                self.out.push_str(&regex::escape(literal));
+                self.out.push_str(&regex_syntax::escape(literal));
                 self.repeatable |= !literal.is_empty();
                 self.repeated = None;
                 self.skip(literal.len() + if literal.len() < rest.len() { 2 } else { 0 });
@@ -316,7 +362,7 @@ impl<'p> Translator<'p> {
                 let name =
                     rest[..length].strip_prefix('{').map_or(&rest[..length], |name| &name[..length - 2]);
                 let set = format!("\\p{{{}}}", name.strip_prefix('^').unwrap_or(name));
-                if name.contains(['=', ':', '}']) || Regex::new(&set).is_err() {
+                if name.contains(['=', ':', '}']) || regex_syntax::parse(&set).is_err() {
                     return Err(format!("invalid character class range: `{text}`"));
                 }
                 return Ok(Item::Set(set, (escaped == 'P') != name.starts_with('^')));
@@ -349,7 +395,9 @@ impl<'p> Translator<'p> {
                 self.skip(digits.len() - 1);
                 format!("\\x{{{:x}}}", u32::from_str_radix(&digits, 8).unwrap_or(0))
             }
-            other if other.is_ascii() && !other.is_ascii_alphanumeric() => regex::escape(&other.to_string()),
+            other if other.is_ascii() && !other.is_ascii_alphanumeric() => {
+                regex_syntax::escape(&other.to_string())
+            }
             _ => return Err(invalid(after)),
         }))
     }
@@ -447,7 +495,7 @@ fn in_order(low: &str, high: &str) -> bool {
     match (single(low), single(high)) {
         (Some(low), Some(high)) => low <= high,
         // At least one bound is an escape, so the `regex` crate decides.
-        _ => Regex::new(&format!("[{low}-{high}]")).is_ok(),
+        _ => regex_syntax::parse(&format!("[{low}-{high}]")).is_ok(),
     }
 }
 
@@ -480,6 +528,11 @@ mod tests {
             (r"^a{,2}$", "a{,2}", true),
             (r"\bfoo\b", "a foo b", true),
             (r"^\pL+$", "\u{e9}", true),
+            (r"^\pL{1,1000}$", "a\u{e9}\u{4e16}\u{20000}", true),
+            (r"^\pL{1,1000}$", "a\u{d7}", false),
+            (r"^(\p{Lu}\p{Ll}{0,62}\x{e9}){1,8}$", "\u{416}\u{436}\u{e9}", true),
+            (r"^(\p{Lu}\p{Ll}{0,62}\x{e9}){1,8}$", "\u{416}\u{436}\u{e8}", false),
+            (r"^.{0,1000}$", "\u{1f511}", true),
             (r"^\x41\101$", "AA", true),
             (r"^\_\ $", "_ ", true),
             (r"^[a-]$", "-", true),

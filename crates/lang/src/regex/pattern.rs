@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use coffer_types::codec::text::lossy;
-use regex::Regex;
+
+use super::Regex;
 
 /// The longest result of a replacement, which can be quadratic in its inputs.
 const REPLACED_LIMIT: usize = 16 << 20;
@@ -38,7 +39,9 @@ impl Pattern {
     /// Returns the byte ranges of up to `most` matches. Each invalid byte matches as U+FFFD.
     pub fn find_all(&self, text: &[u8], most: usize) -> Vec<Range<usize>> {
         let subject = Subject::new(text);
-        self.regex.find_iter(&subject.text).take(most).map(|found| subject.original(found.range())).collect()
+        let searchable = self.regex.searchable(&subject.text);
+        let found = self.regex.engine().find_iter(&*searchable);
+        found.take(most).map(|found| subject.original(found.range())).collect()
     }
 
     /// Go's `ReplaceAllString`: expands `$1`, `$name`, `${name}` and `$$`. `None` above 16 MiB.
@@ -54,8 +57,8 @@ impl Pattern {
         let mut copied = 0;
         // References count towards the limit even when they expand to nothing.
         let mut scanned = 0;
-        for captures in self.regex.captures_iter(&subject.text) {
-            let group = |index: usize| captures.get(index).map(|found| subject.original(found.range()));
+        for captures in self.regex.engine().captures_iter(&*self.regex.searchable(&subject.text)) {
+            let group = |index: usize| captures.get_group(index).map(|found| subject.original(found.range()));
             let whole = group(0)?;
             out.extend_from_slice(&text[copied..whole.start]);
             copied = whole.end;

@@ -7,13 +7,12 @@ mod unify;
 
 use std::sync::Arc;
 
-use regex::Regex;
-
 use crate::cel::environment::Environment;
 use crate::cel::functions::Function;
 use crate::cel::syntax::ast::{Expr, Id};
 use crate::cel::syntax::{Issues, Source};
 use crate::cel::types::Type;
+use crate::regex::Regex;
 
 pub(crate) use cost::{estimate, is_bind};
 

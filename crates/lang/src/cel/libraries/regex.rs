@@ -49,7 +49,7 @@ pub(super) fn library() -> Library {
 fn find<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let text = arguments[0].as_text()?;
     let regex = compiled(context, &arguments[1])?;
-    match regex.find(text) {
+    match regex.engine().find(&*regex.searchable(text)) {
         Some(found) => Ok(Value::String(text.slice(found.range()))),
         None => charged_string(context, String::new()),
     }
@@ -63,14 +63,17 @@ fn find_all<'v>(
     let text = arguments[0].as_text()?;
     let regex = compiled(context, &arguments[1])?;
     let mut items = Vec::new();
-    for found in regex.find_iter(text).take(limit) {
+    for found in regex.engine().find_iter(&*regex.searchable(text)).take(limit) {
         context.charge(found.len())?;
         items.push(Value::String(text.slice(found.range())));
     }
     charged_list(context, items)
 }
 
-fn compiled(context: &mut Context<'_>, pattern: &Value<'_>) -> Result<std::sync::Arc<regex::Regex>, Error> {
+fn compiled(
+    context: &mut Context<'_>,
+    pattern: &Value<'_>,
+) -> Result<std::sync::Arc<crate::regex::Regex>, Error> {
     let pattern = pattern.as_text()?;
     context.regex(pattern).map_err(|error| Error::new(format!("Illegal regex: {}", error.message())))
 }

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use regex::Regex;
-
 use super::node::{Attribute, Base, Call, MapEntry, Node, Set, StandardCost};
 use super::{Budget, Variables};
 use crate::cel::equality::{equal, same};
@@ -16,6 +14,7 @@ use crate::cel::limits::{INTERRUPT_EVERY, Memory};
 use crate::cel::types::Type;
 use crate::cel::value::{Entries, MadeObject, Map, Object, Value};
 use crate::cel::visits::Visits;
+use crate::regex::Regex;
 
 /// The current content of a loop variable, or of a name that a macro has bound to a value.
 pub(crate) enum Slot<'v> {

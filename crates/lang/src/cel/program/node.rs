@@ -3,11 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use regex::Regex;
-
 use crate::cel::functions::{ActualCost, Function, NamedCost};
 use crate::cel::standard::OfIntegers;
 use crate::cel::value::Value;
+use crate::regex::Regex;
 
 /// One operation of a program, with its operands.
 pub(crate) enum Node {

@@ -15,7 +15,6 @@ from urllib.parse import urlsplit
 Json = dict[str, Any]
 
 # Generous, because the tests share their cores.
-# The console rests four times as long as its last read took, so a busy machine can delay a change by minutes.
 TIMEOUT_SECONDS = 600
 GROUPS = {
     "customresourcedefinitions": ("apiextensions.k8s.io/v1", "CustomResourceDefinition"),
@@ -25,6 +24,10 @@ GROUPS = {
     "externalsecrets": ("external-secrets.io/v1", "ExternalSecret"),
     "secretstores": ("external-secrets.io/v1", "SecretStore"),
     "passwords": ("generators.external-secrets.io/v1alpha1", "Password"),
+    "httpcredentials": ("generators.coffer.dev/v1alpha1", "HttpCredential"),
+    "databaselogins": ("generators.coffer.dev/v1alpha1", "DatabaseLogin"),
+    "generatorstates": ("generators.external-secrets.io/v1alpha1", "GeneratorState"),
+    "ingresses": ("networking.k8s.io/v1", "Ingress"),
     "rotations": ("coffer.dev/v1alpha1", "Rotation"),
     "roles": ("rbac.authorization.k8s.io/v1", "Role"),
     "rolebindings": ("rbac.authorization.k8s.io/v1", "RoleBinding"),
@@ -61,8 +64,13 @@ class Cluster:
         context.load_cert_chain(pki / "admin.crt", pki / "admin.key")
         self.connection = http.client.HTTPSConnection(urlsplit(url).netloc, context=context)
         self.used = time.monotonic()
+        self.lock = threading.Lock()
 
     def send(self, method: str, namespace: str, path: str, body: Json) -> Any:
+        with self.lock:
+            return self.exchange(method, namespace, path, body)
+
+    def exchange(self, method: str, namespace: str, path: str, body: Json) -> Any:
         # The server closes idle connections.
         if time.monotonic() - self.used > 30:
             self.connection.close()
@@ -74,6 +82,11 @@ class Cluster:
         media = "application/merge-patch+json" if method == "PATCH" else "application/json"
         self.connection.request(method, f"{url}/{path}", json.dumps(body), {"Content-Type": media})
         response = self.connection.getresponse()
+        # The cache of a new kind is still filling.
+        if response.status == 429:
+            response.read()
+            time.sleep(1)
+            return self.exchange(method, namespace, path, body)
         assert response.status < 300, (path, response.read())
         return json.load(response)
 
@@ -135,10 +148,11 @@ class Cluster:
 
 
 class Cable:
-    """Forwards a loopback port to the API server, except while it is cut."""
+    """Forwards a loopback port to the API server, except while it is cut or hangs."""
 
     def __init__(self, url: str) -> None:
         self.cut = False
+        self.hangs = False
         self.target = ("127.0.0.1", urlsplit(url).port or 0)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"https://127.0.0.1:{self.listener.getsockname()[1]}"
@@ -157,6 +171,8 @@ class Cable:
             while True:
                 source, sink = selector.select()[0][0].data
                 data = source.recv(65536)
+                while self.hangs:
+                    time.sleep(0.1)
                 if self.cut or not data:
                     return
                 sink.sendall(data)

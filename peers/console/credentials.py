@@ -165,7 +165,7 @@ def the_lists_lead_with_what_needs_a_person(stage: Stage) -> None:
     expect(row(stage, HALTED).locator(".name")).to_be_focused()
     row(stage, HEALTHY).get_by_role("link", name="History").click()
     for _ in screens(stage):
-        expect(page.locator(".identity .badge")).to_have_text(["halted", "stuck", "healthy"])
+        expect(page.locator(".identity .badge")).to_have_text(["halted", "stalled", "healthy"])
         expect(page.locator(".obstacle strong")).to_have_text([re.compile("has failed"), re.compile("Pod/debug")])
         has_generations(row(stage, HALTED), "kept", "failed")
         has_generations(row(stage, STUCK), "kept", "current")
@@ -208,7 +208,7 @@ def months_of_history_fit_into_a_row(stage: Stage) -> None:
     history = [usual | {"generation": number, "delivered": day(7 * (number - 20))} for number in range(1, 21)]
     for number, entry in enumerate(history[:-1], 1):
         entry["retired"] = day(min(0, 7 * (number - 19) + 1))
-    paused = {"type": "Ready", "status": "False", "reason": "Paused", "message": MARKUP, "lastTransitionTime": day(0)}
+    paused = {"type": "Ready", "status": "True", "reason": "Paused", "message": MARKUP, "lastTransitionTime": day(0)}
     current = {"generation": 20, "state": "current", "delivered": day(0)}
     status = {"conditions": [paused], "reason": "Paused", "valid": 1, "credentials": [current], "history": history}
     for name in ["weekly", "without-status"]:

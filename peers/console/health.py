@@ -139,6 +139,7 @@ def other_holders_are_listed(stage: Stage) -> None:
         body = route.fetch().json()
         if body["data"]:
             body["data"]["report"] |= more
+            body["data"]["copies"] = [{"tone": "behind", "label": "stale"}] * 2
         route.fulfill(json=body)
 
     page.route("**/api/secret?*", add)

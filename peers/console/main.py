@@ -14,6 +14,7 @@ import pages
 import roles
 import rotation
 import scale
+import states
 from cluster import TIMEOUT_SECONDS
 from playwright.sync_api import expect, sync_playwright
 from stage import LAPTOP, Stage
@@ -42,11 +43,13 @@ def scenarios(stage: Stage) -> None:
         pages.themes_and_narrow_windows_work(stage)
         pages.cluster_text_stays_text(stage)
         pages.causes_are_shown(stage)
+        pages.the_namespace_stays_and_each_failure_has_a_link(stage)
         health.install(stage)
         health.the_overview_shows_health_and_sorts(stage)
         health.a_secret_shows_health_first_and_collapses_the_rest(stage)
         health.other_holders_are_listed(stage)
         rotation.the_overview_shows_rotations(stage)
+        pages.a_long_name_leaves_every_column_in_view(stage)
         credentials.scenarios(stage)
         pages.etcd_is_audited(stage)
     pages.one_namespace_is_enough(stage)
@@ -62,6 +65,7 @@ def main() -> None:
         parser.add_argument(f"--{name}", type=Path, required=True)
     for name in ["server", "etcd", "openbao"]:
         parser.add_argument(f"--{name}", required=True)
+    parser.add_argument("--states", action="store_true", help="compare the views in each state, on a server with a KMS")
     flags = parser.parse_args()
     flags.coffer = Path(os.environ.get("COFFER_BINARY") or flags.coffer)
     expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
@@ -74,6 +78,8 @@ def main() -> None:
         try:
             if size := int(os.environ.get("COFFER_CONSOLE_SECRETS", "0")):
                 scale.measure(stage, size)
+            elif flags.states:
+                states.scenarios(stage)
             else:
                 scenarios(stage)
         except Exception as error:

@@ -1,6 +1,7 @@
 """The overview, the keys, text from the cluster, and the states without a report."""
 
 import json
+import os
 import re
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from stage import CANARY, LAPTOP, Program, Stage
 # No part of the password in `rotation`, so that these Secrets are not its copies.
 UNRELATED = f"{CANARY}-unrelated"
 MARKUP = '<img id="injected" src="/x" onerror="alert(1)"><script>alert(1)</script>'
+EXTRACT = {"extract": {"key": "index"}}
 LONG_AGO = "2020-01-01T00:00:00Z"
 
 
@@ -144,11 +146,44 @@ def causes_are_shown(stage: Stage) -> None:
     expect(store).to_have_attribute("data-tone", "stale")
     expect(store).to_have_text(re.compile(r"gone\s*not found$"))
 
-    page.get_by_role("link", name="Stores").click()
+    stage.go("/stores")
     expect(page.locator("#installation")).to_contain_text("SecretStore billing/gone does not exist")
     expect(page.locator("#stores tbody tr", has_text="shop/").first).to_contain_text("ready")
+    expect(page.locator("#stores tbody tr", has_text="shop/").first.locator("time")).to_be_visible()
     expect(page.locator("#installation li", has_text="Operator:")).to_contain_text("is running")
     stage.shot("stores")
+
+
+def the_namespace_stays_and_each_failure_has_a_link(stage: Stage) -> None:
+    page = stage.page
+    stage.cluster.create("", "namespaces", "search")
+    for number in range(7):
+        spec = {"secretStoreRef": {"name": "gone"}, "target": {"name": f"target-{number}"}}
+        stage.cluster.create("search", "externalsecrets", f"index-{number}", spec=spec | {"dataFrom": [EXTRACT]})
+    stage.go("/?namespace=search")
+    for tab in ["Rotations", "Keys", "Secrets", "Stores"]:
+        page.get_by_role("link", name=tab, exact=True).click()
+        expect(page.locator("#bar [aria-current]")).to_have_text(tab)
+    expect(page.locator("#namespace")).to_have_value("search")
+    page.get_by_text("and 2 more").click()
+    stage.shot("stores-failing")
+    page.get_by_role("link", name="index-6").click()
+    expect(page.locator("h1")).to_have_text("search / target-6")
+
+
+def a_long_name_leaves_every_column_in_view(stage: Stage) -> None:
+    """Among all namespaces, some row fills each column."""
+    page, name = stage.page, "kube-prometheus-stack-alertmanager-generated-credentials"
+    stage.cluster.create("billing", "secrets", name, owned_by("Alertmanager", f"{name}-0"), stringData={"a": UNRELATED})
+    stage.cluster.pod("billing", "alerts", variable(name), owned_by("StatefulSet", name))
+    page.set_viewport_size({"width": 1280, "height": 800})
+    stage.go("/")
+    expect(page.get_by_title(f"billing/{name}")).to_be_visible()
+    expect(page.locator(".listing th")).to_have_count(8)
+    if directory := os.environ.get("COFFER_SHOTS"):
+        page.screenshot(path=f"{directory}/long-name.png")
+    assert page.locator(".listing").evaluate("it => it.scrollWidth <= it.clientWidth")
+    page.set_viewport_size(LAPTOP)
 
 
 def etcd_is_audited(stage: Stage) -> None:
@@ -174,6 +209,8 @@ def one_namespace_is_enough(stage: Stage) -> None:
         expect(stage.badge("atRest ")).to_have_text("not checked")
         stage.shows("ExternalSecrets cannot be listed")
         stage.go("/rotations")
+        expect(page.locator("#namespace")).to_have_value("platform")
+        stage.go("/stores")
         expect(page.locator("#namespace")).to_have_value("platform")
         stage.go("/keys")
         expect(page.locator(".notice h3")).to_have_text(["Forbidden"] * 2)
@@ -203,6 +240,12 @@ def outages_are_marked_and_end(stage: Stage) -> None:
         stage.shot("disconnected")
         cable.cut = False
         is_live(True)
+        cable.hangs = True
+        is_live(False)
+        stage.shows("has not responded")
+        cable.hangs = False
+        is_live(True)
+        expect(page.locator("#bar .age")).to_have_text(re.compile(r"^read (just now|\d+ s ago)$"))
         page.context.set_offline(True)
         is_live(False)
         page.context.set_offline(False)
@@ -226,7 +269,7 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
         stage.shell("kubectl get pod web -o json | kubectl replace --force -f -", other)
         expect(stage.badge("workload Pod/web")).to_have_text("current")
         page.get_by_role("link", name="Keys").click()
-        stage.shell(stage.copy("coffer keys rotate"))
+        stage.shell(stage.copy("coffer keys rotate") + " --no-escrow")
         expect(page.locator("#objects tr", has_text="key_1")).to_contain_text(re.compile(r"write[1-9]"))
         expect(page.locator("#local h2")).to_contain_text("This site: Active")
         expect(page.locator("#peer h2")).to_contain_text("not paired")

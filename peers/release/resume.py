@@ -207,7 +207,7 @@ class Upgrade:
 
     def await_reports(self) -> None:
         for case in self.cases(UNFINISHED):
-            # `--status` fails after an undo, and before the first rotation.
+            # `--status --wait` fails after an undo, and before the first rotation.
             if case.state not in ("halted", "undone", "leftover", *DELETED):
                 # The revocation of a token cannot be checked unless the release has saved its value.
                 unconfirmed = int(is_replaced_before_delivery(case) and not self.recorded["savesCredentials"])

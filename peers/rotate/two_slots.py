@@ -56,9 +56,8 @@ def check_leftover(team: Namespace, original: dict[str, str], name: str) -> None
     team.add_external_secret()
     first = team.next_login(before)
     until("the record", team.is_finished)
-    # Taking over an existing Secret is a rotation. Without one, the exit code says that nothing has rotated yet.
-    code = 0 if before else 4
-    until("the list", lambda: f"--revoke-leftover {name}" in team.rotate("--status", code=code))
+    until("the stall", lambda: "EmergencyImpossible" in str(team.send("GET", "Rotation", "db")))
+    until("the list", lambda: f"--revoke-leftover {name}" in team.rotate("--status", code=1))
     refresh_in_vain(team)
     assert "add --force" in team.rotate("--revoke-leftover", name, code=1)
     assert team.login() == first and team.accepts(first) and team.accepts(original)

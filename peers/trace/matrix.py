@@ -172,7 +172,7 @@ def finish_rotation() -> None:
     stale = {f"Deployment/{name}" for (name, _), real in truth().items() if real == "stale"}
     code, report = coffer("restart", "secret", *CHANGES, "--verify", "--probation=0s")
     assert (code, {it["name"] for it in report["workloads"] if it["action"] == "restarted"}) == (0, stale), report
-    code, report = coffer("trace", "secret", *(name.split("/")[1] for name in stale), "--wait")
+    code, report = coffer("trace", "secret", *(name.split("/")[1] for name in stale), "--wait", "--files-reread")
     assert code == 0, report
     assert set(truth().values()) == {"current"}
     print("\nrestart rolled exactly", *sorted(stale), "and after --wait every process has the current value")

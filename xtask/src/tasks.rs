@@ -282,6 +282,8 @@ pub(crate) enum Bench {
         /// Numbers of Secrets and pods; defaults to 1000 and 10000
         sizes: Vec<NonZeroU32>,
     },
+    /// Count the instructions of a trace of 500 and of 5,000 keys (needs valgrind)
+    TraceKeys,
     /// Compare the cost of automatic restarts with Reloader's (needs root)
     Restart {
         /// Numbers of Secrets, with as many ConfigMaps and a fifth as many workloads; defaults to 1000 and 10000
@@ -408,6 +410,7 @@ impl Bench {
             Self::Rotations => trace::bench_rotations(),
             Self::Trace { sizes } => trace::bench(&sizes),
             Self::Restart { sizes } => restart::bench(&sizes),
+            Self::TraceKeys => trace::bench_keys(),
             Self::Cel => bench::cel(),
             Self::Admission => bench::admission(),
             Self::Operator { sizes } => bench::operator(&sizes),

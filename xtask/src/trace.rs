@@ -1,4 +1,4 @@
-//! `cargo xtask conformance trace`, `bench trace` and `bench rotations`. The scripts are in `peers/trace`.
+//! `cargo xtask conformance trace`, `bench trace`, `bench trace-keys` and `bench rotations`. The scripts are in `peers/trace`.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -46,6 +46,14 @@ pub(crate) fn bench(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     command.env("PATH", path_with_peers()?).env("KUBECACHEDIR", directory.path().join("cache"));
     let outcome = run(&mut command);
     outcome.and(planes.iter().try_for_each(ControlPlane::check_denials))
+}
+
+/// Checks that the cost of a trace grows linearly with the keys of its Secret.
+pub(crate) fn bench_keys() -> anyhow::Result<()> {
+    install(&["kubectl"])?;
+    let mut command = Command::new("python3");
+    command.arg(root().join("peers/trace/keys_bench.py")).arg(crate::bench::binary()?);
+    run(command.env("PATH", path_with_peers()?))
 }
 
 /// Measures the operator during concurrent rotations: beside large Secrets, and of many database logins.

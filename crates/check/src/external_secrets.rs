@@ -9,7 +9,7 @@ use coffer_model::annotations::login::{DELAYED, WAITING};
 use coffer_model::eso::Condition;
 use coffer_model::eso::store::StoreKey;
 use coffer_resolver::compare;
-use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::spec::{ExternalSecret, RefreshPolicy};
 use coffer_types::terminal::count;
 
 use crate::observe::Observed;
@@ -34,10 +34,14 @@ enum Cause {
     NotReconciled,
     /// The ExternalSecret is Ready, but its refresh is late.
     Overdue,
+    /// The target is immutable, and lacks the store's present values.
+    Frozen,
     /// The operator has recorded a failure with this reason.
     Failed(String),
     /// The ExternalSecret was just created, and has no status yet.
     New,
+    /// The spec was changed after the sync that the Ready condition describes.
+    Edited,
     /// The ExternalSecret waits for a rotation, for a delay or for a Secret to merge into.
     Waiting,
 }
@@ -56,8 +60,7 @@ pub(super) fn evaluate(observed: &Observed) -> Vec<Finding> {
             (Cause::Failed(_) | Cause::Waiting, Some(ready)) => ready.message.clone(),
             _ => String::new(),
         };
-        let key = object.key.clone();
-        groups.entry(cause).or_default().push(Affected { namespace: key.namespace, name: key.name, message });
+        groups.entry(cause).or_default().push(Affected::new(object, message));
     }
 
     if groups.is_empty() {
@@ -76,6 +79,8 @@ impl Cause {
             Some(ready) if !ready.holds() => Self::Failed(ready.reason.clone()),
             Some(_) if compare::is_overdue(object, observed.now) => Self::Overdue,
             Some(ready) if NO_TARGET.contains(&ready.reason.as_str()) => return Some(Self::Waiting),
+            Some(_) if compare::is_frozen(object) => return Some(Self::Frozen),
+            Some(_) if awaits_sync(object) => Self::Edited,
             Some(_) => return None,
         };
 
@@ -103,7 +108,7 @@ impl Cause {
 
     fn finding(&self, affected: Vec<Affected>, observed: &Observed) -> Finding {
         let severity = match self {
-            Self::New => Severity::Unknown,
+            Self::New | Self::Edited => Severity::Unknown,
             Self::Waiting => Severity::Warning,
             _ => Severity::Error,
         };
@@ -123,6 +128,8 @@ impl Cause {
             Self::NotReconciled => "no operator has written a status".to_owned(),
             Self::Overdue => "the refresh is overdue".to_owned(),
             Self::Failed(reason) => format!("the operator reports {reason}"),
+            Self::Frozen => "the immutable Secret has other values than its store".to_owned(),
+            Self::Edited => "changed, and not synced since".to_owned(),
             Self::New => "new, and without a status yet".to_owned(),
             Self::Waiting => "the delivery waits".to_owned(),
         }
@@ -151,10 +158,20 @@ impl Cause {
                 let command = observed.commands.line("kubectl describe", &first.namespace, &object);
                 format!("correct what the message names; for the events, run: {command}")
             }
-            Self::New => "check again in a minute".to_owned(),
+            Self::Frozen => {
+                "delete the Secret, so that the operator creates it again, and restart its pods".to_owned()
+            }
+            Self::New | Self::Edited => "check again in a minute".to_owned(),
             Self::Waiting => return None,
         })
     }
+}
+
+/// Whether the spec of `object` has changed since its last sync, and its policy syncs such a change.
+fn awaits_sync(object: &ExternalSecret) -> bool {
+    let follows_edits =
+        object.spec.as_deref().is_ok_and(|it| it.is_periodic() || it.refresh == RefreshPolicy::OnChange);
+    follows_edits && object.status.synced_generation().is_some_and(|synced| synced < object.generation)
 }
 
 fn other_kind(key: &StoreKey) -> &'static str {

@@ -14,7 +14,8 @@ pub(super) const STATES: Resource = Resource::namespaced(GROUP, VERSION, "genera
 pub(super) fn of(state: Object) -> Option<Affected> {
     let message = credentials::hold(&state)?;
     let owner = state.metadata.owner_references.into_iter().flatten().next().map(|it| it.name);
-    Some(Affected { namespace: state.metadata.namespace?, name: owner.or(state.metadata.name)?, message })
+    let name = owner.or(state.metadata.name)?;
+    Some(Affected { namespace: state.metadata.namespace?, name, secret: String::new(), message })
 }
 
 pub(super) fn evaluate(held: &[Affected]) -> Option<Finding> {

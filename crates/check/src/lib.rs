@@ -14,26 +14,25 @@ mod operator;
 mod permissions;
 mod report;
 mod rotations;
+mod store_checks;
 mod stores;
 #[cfg(test)]
 mod tests;
 mod webhook;
 
 use coffer_model::eso::API_VERSION;
-use coffer_operator::presence;
 use coffer_resolver::EXTERNAL_SECRETS;
-use coffer_runtime::api::Api;
 use coffer_types::time::Clock;
 use kube::Client;
 
 pub use self::crds::INSTALL;
 pub use self::observe::Error;
 use self::observe::Observed;
-pub use self::operator::Operators;
+pub use self::operator::{Operators, Presence};
 pub use self::permissions::GRANT_LISTS;
 use self::permissions::Review;
+use self::report::Finding;
 pub use self::report::{CHECK_PERMISSIONS, CHECK_SERVER, Outcome, Report};
-use self::report::{Commands, Finding};
 
 /// What to check.
 pub struct Request<'a> {
@@ -59,36 +58,25 @@ pub async fn lacks_crds(client: &Client) -> bool {
     crds::served(client, API_VERSION).await.is_ok_and(|served| !served.contains(EXTERNAL_SECRETS.plural))
 }
 
-/// Whether no operator is running, as far as the user may find out.
-pub async fn is_operator_stopped(client: &Client, clock: &dyn Clock) -> bool {
-    let Ok(leases) = presence::leases(&Api::new(client.clone()), clock).await else {
-        return false;
-    };
-    // A held Lease is proof enough, and saves listing the Deployments of a large cluster.
-    if leases.iter().any(|lease| lease.is_held) {
-        return false;
-    }
-    let operators = Operators { leases: Ok(leases), deployments: operator::deployments(client).await };
-    operator::evaluate(&operators, &Commands { connection_flags: String::new() }).is_stopped
-}
-
 /// Builds the report. Each part depends only on those before it, so the first error is a cause and not an effect.
 fn evaluate(observed: &Observed) -> Report {
     let mut findings: Vec<Finding> = vec![observed.crds.finding()];
-    let operators = operator::evaluate(&observed.operators, &observed.commands);
-    let is_operator_stopped = operators.is_stopped;
-    findings.extend(operators.findings);
+    findings.extend(operator::evaluate(&observed.operators, &observed.commands));
     findings.extend(observed.reviews.iter().filter_map(Review::finding));
     if !observed.crds.has_required() {
         return Report::new(findings, Vec::new());
     }
 
     findings.extend(observed.webhook.as_ref().map(|webhook| webhook.finding(&observed.commands)));
-    if !is_operator_stopped {
+    if observed.operators.presence("") != Presence::Stopped {
         findings.extend(rotations::evaluate(observed));
     }
     findings.extend(held::evaluate(&observed.held));
     findings.extend(stores::evaluate(observed));
     findings.extend(external_secrets::evaluate(observed));
-    Report::new(findings, stores::rows(observed))
+    let is_denied = observed.external_secrets.as_ref().is_err_and(|it| it.code == 403);
+    Report {
+        needs_namespace: is_denied && !observed.is_one_namespace,
+        ..Report::new(findings, stores::rows(observed))
+    }
 }

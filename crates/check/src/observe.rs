@@ -52,6 +52,8 @@ pub(super) struct Observed {
     pub(super) external_secrets: Result<Vec<ExternalSecret>, ApiError>,
     /// The replaced credentials that are held. A hold is only a warning, so a failed list leaves this empty.
     pub(super) held: Vec<Affected>,
+    /// When the operator has last checked each store, by its UID.
+    pub(super) store_checks: BTreeMap<String, Timestamp>,
 }
 
 pub(super) type Stores = BTreeMap<StoreKey, ObservedStore>;
@@ -98,6 +100,7 @@ impl Observed {
             cluster_stores: cluster_stores.map(Stores::from_iter),
             external_secrets,
             held: list(client, &held::STATES, namespace, held::of).await.unwrap_or_default(),
+            store_checks: crate::store_checks::read(client, namespace).await,
         })
     }
 

@@ -36,11 +36,15 @@ pub(super) struct OperatorDeployment {
     ready_pods: i32,
 }
 
-/// The findings about the operators of a cluster.
-pub(super) struct Evaluation {
-    pub(super) findings: Vec<Finding>,
-    /// Whether the Leases and Deployments show that no operator runs. It is false if that is unknown.
-    pub(super) is_stopped: bool,
+/// Whether an operator is running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Presence {
+    /// One renews its Lease, or its Deployment has a ready pod.
+    Running,
+    /// The Leases and Deployments show that none runs.
+    Stopped,
+    /// The Leases or the Deployments cannot be listed.
+    Unknown,
 }
 
 impl Operators {
@@ -48,6 +52,36 @@ impl Operators {
     pub async fn read(client: &Client, clock: &dyn Clock) -> Self {
         let leases = presence::leases(&Api::new(client.clone()), clock).await;
         Self { leases, deployments: deployments(client).await }
+    }
+
+    /// Reads only what [`Self::presence`] needs. The held Lease of an operator for all namespaces saves listing the
+    /// Deployments of a large cluster.
+    pub async fn read_presence(client: &Client, clock: &dyn Clock) -> Self {
+        let leases = presence::leases(&Api::new(client.clone()), clock).await;
+        let is_enough = leases.iter().flatten().any(|it| it.is_held && only_namespace(it).is_empty());
+        Self { leases, deployments: if is_enough { Ok(Vec::new()) } else { deployments(client).await } }
+    }
+
+    /// Whether an operator runs that serves `namespace`, or any operator if that is "".
+    pub fn presence(&self, namespace: &str) -> Presence {
+        let serves = |only: &str| namespace.is_empty() || only.is_empty() || only == namespace;
+        let leases = self.leases.as_deref().unwrap_or_default();
+        let deployed =
+            Vec::from_iter(self.deployments.iter().flatten().filter(|it| serves(&it.only_namespace)));
+        let runs_without_lease = |deployment: &&OperatorDeployment| {
+            0 < deployment.wanted_pods.min(deployment.ready_pods)
+                && !leases.iter().any(|it| deployment.owns(it))
+        };
+
+        if leases.iter().any(|it| it.is_held && serves(only_namespace(it)))
+            || deployed.iter().any(runs_without_lease)
+        {
+            Presence::Running
+        } else if deployed.is_empty() && (self.leases.is_err() || self.deployments.is_err()) {
+            Presence::Unknown
+        } else {
+            Presence::Stopped
+        }
     }
 
     /// Whether the Deployments show that no operator is installed outside `namespace`.
@@ -71,7 +105,12 @@ impl Operators {
     }
 }
 
-pub(super) async fn deployments(client: &Client) -> Result<Vec<OperatorDeployment>, ApiError> {
+/// The only namespace that the holder of `lease` serves, or "".
+fn only_namespace(lease: &OperatorLease) -> &str {
+    lease.scope.as_ref().and_then(|it| it.only_namespace.as_deref()).unwrap_or_default()
+}
+
+async fn deployments(client: &Client) -> Result<Vec<OperatorDeployment>, ApiError> {
     list(client, &DEPLOYMENTS, "", OperatorDeployment::of).await
 }
 
@@ -158,16 +197,14 @@ fn words(container: &Container) -> impl Iterator<Item = &String> {
     container.command.iter().chain(&container.args).flatten()
 }
 
-pub(super) fn evaluate(operators: &Operators, commands: &Commands) -> Evaluation {
+pub(super) fn evaluate(operators: &Operators, commands: &Commands) -> Vec<Finding> {
     let leases = operators.leases.as_deref().unwrap_or_default();
     let mut findings = Vec::from_iter(leases.iter().filter(|lease| lease.is_held).map(running));
     findings.extend(of_deployments(operators, commands));
     if findings.is_empty() {
-        return none_found(operators);
+        findings.push(none_found(operators));
     }
-
-    let is_stopped = findings.iter().all(|finding| finding.severity != Severity::Ok);
-    Evaluation { findings, is_stopped }
+    findings
 }
 
 /// Returns the findings about the operators' Deployments. One without replicas is reported only if no operator runs,
@@ -189,13 +226,12 @@ fn of_deployments(operators: &Operators, commands: &Commands) -> Vec<Finding> {
 
 /// Evaluates a cluster in which neither a held Lease nor a Deployment was found. That proves a stopped operator only if
 /// both kinds could be listed.
-fn none_found(operators: &Operators) -> Evaluation {
-    let (finding, is_stopped) = match (&operators.leases, &operators.deployments) {
-        (Err(error), _) => (Finding::unreadable(Part::Operator, "the operator's Lease", error), false),
-        (_, Err(error)) => (Finding::unreadable(Part::Operator, "the operator's Deployment", error), false),
-        (Ok(leases), Ok(_)) => (absent(leases), true),
-    };
-    Evaluation { findings: vec![finding], is_stopped }
+fn none_found(operators: &Operators) -> Finding {
+    match (&operators.leases, &operators.deployments) {
+        (Err(error), _) => Finding::unreadable(Part::Operator, "the operator's Lease", error),
+        (_, Err(error)) => Finding::unreadable(Part::Operator, "the operator's Deployment", error),
+        (Ok(leases), Ok(_)) => absent(leases),
+    }
 }
 
 fn running(lease: &OperatorLease) -> Finding {

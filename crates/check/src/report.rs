@@ -1,6 +1,7 @@
 //! The findings of a check, and their forms for people and for programs.
 
-use coffer_runtime::api::ApiError;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_types::terminal::{Paint, count, printable, quote};
 use serde::Serialize;
 
@@ -18,9 +19,12 @@ pub const CHECK_PERMISSIONS: &str =
 /// The result of `coffer check`.
 #[derive(Serialize)]
 pub struct Report {
-    result: Outcome,
+    pub(super) result: Outcome,
     pub(super) findings: Vec<Finding>,
-    stores: Vec<StoreRow>,
+    pub(super) stores: Vec<StoreRow>,
+    /// Whether the user may not list the ExternalSecrets of all namespaces, and has selected none.
+    #[serde(skip)]
+    pub needs_namespace: bool,
 }
 
 /// The overall result of a check.
@@ -76,6 +80,9 @@ pub(super) enum Severity {
 pub(super) struct Affected {
     pub(super) namespace: String,
     pub(super) name: String,
+    /// The name of its Secret, or "" if that is unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) secret: String,
     /// The message that is specific to this ExternalSecret, or "" if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) message: String,
@@ -136,8 +143,13 @@ impl Finding {
 }
 
 impl Affected {
+    pub(super) fn new(object: &ExternalSecret, message: String) -> Self {
+        let ObjectKey { namespace, name } = object.key.clone();
+        Self { namespace, name, secret: object.target().name, message }
+    }
+
     fn line(&self) -> String {
-        let Self { namespace, name, message } = self;
+        let Self { namespace, name, message, .. } = self;
         if message.is_empty() {
             format!("{namespace}/{name}")
         } else {
@@ -155,6 +167,10 @@ pub(super) struct StoreRow {
     pub(super) name: String,
     pub(super) provider: String,
     pub(super) severity: Severity,
+    /// `ready`, `not ready` or `no status`.
+    pub(super) state: &'static str,
+    /// When the operator has last checked it, in RFC 3339, or "".
+    pub(super) checked: String,
     /// The message of its Ready condition, or "".
     pub(super) message: String,
     /// How many of the checked ExternalSecrets refer to the store.
@@ -168,7 +184,7 @@ impl Report {
             Some(Severity::Unknown) | None => Outcome::Unknown,
             Some(Severity::Ok | Severity::Warning) => Outcome::Passed,
         };
-        Self { result, findings, stores }
+        Self { result, findings, stores, needs_namespace: false }
     }
 
     /// Whether the check has passed.

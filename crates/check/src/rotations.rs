@@ -20,9 +20,8 @@ pub(super) fn evaluate(observed: &Observed) -> Vec<Finding> {
     let mut unserved = Vec::new();
     let external_secrets = observed.external_secrets.iter().flatten();
     for object in external_secrets.filter(|it| it.annotations.contains_key(RETIRE)) {
-        let key = object.key.clone();
-        if !rotates(observed, &key.namespace) {
-            unserved.push(Affected { namespace: key.namespace, name: key.name, message: String::new() });
+        if !rotates(observed, &object.key.namespace) {
+            unserved.push(Affected::new(object, String::new()));
         }
     }
     if unserved.is_empty() {

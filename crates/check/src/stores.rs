@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use coffer_model::eso::Condition;
 use coffer_model::eso::store::StoreKey;
 use coffer_runtime::api::ApiError;
+use coffer_types::time::rfc3339;
 
 use crate::observe::{Observed, ObservedStore};
 use crate::report::{Finding, Part, Severity, StoreRow};
@@ -37,6 +38,12 @@ pub(super) fn rows(observed: &Observed) -> Vec<StoreRow> {
         name: store.key.name.clone(),
         provider: store.provider.as_ref().map(|(name, _)| name.clone()).unwrap_or_default(),
         severity: problem(observed, found, &users).map_or(Severity::Ok, |finding| finding.severity),
+        state: match Condition::ready(&store.conditions) {
+            Some(ready) if ready.holds() => "ready",
+            Some(_) => "not ready",
+            None => "no status",
+        },
+        checked: observed.store_checks.get(&store.uid).copied().map(rfc3339).unwrap_or_default(),
         message: Condition::ready(&store.conditions).map(|it| it.message.clone()).unwrap_or_default(),
         external_secrets: users.get(&store.key).copied().unwrap_or(0),
     };

@@ -8,6 +8,7 @@ use serde_json::{Value as Json, from_value, json};
 use super::*;
 use crate::crds::Crds;
 use crate::observe::{self, Observed};
+use crate::operator::Presence::{Running, Stopped};
 use crate::operator::{OperatorDeployment, Operators};
 use crate::report::{Commands, Severity};
 use crate::webhook::Webhook;
@@ -121,6 +122,7 @@ impl Cluster {
             cluster_stores: stores(self.cluster_store, true),
             external_secrets: Ok(objects.filter_map(observe::external_secret).collect()),
             held: Vec::new(),
+            store_checks: [].into(),
         }
     }
 }
@@ -181,6 +183,37 @@ fn a_held_credential_is_a_warning_that_names_its_holder() {
     let table = table(&observed);
     assert!(table.contains("1 replaced credential held") && table.contains("pod web still runs"), "{table}");
     assert_eq!(evaluate(&observed).outcome(), Outcome::Passed);
+}
+
+#[test]
+fn an_operator_of_one_namespace_does_not_count_for_another() {
+    let mut cluster = Cluster::working();
+    let scope = json!({"holder": "pod", "namespaces": [], "only_namespace": "billing"});
+    cluster.lease["metadata"]["annotations"]["coffer.dev/rotates"] = scope.to_string().into();
+    let mut operators = cluster.observed().operators;
+    assert_eq!(["", "billing", "shop"].map(|it| operators.presence(it)), [Running, Running, Stopped]);
+
+    operators.deployments = Err(rejection(403, "forbidden"));
+    assert_eq!(["billing", "shop"].map(|it| operators.presence(it)), [Running, Presence::Unknown]);
+}
+
+#[test]
+fn an_outdated_immutable_target_is_an_error() {
+    let damage = |cluster: &mut Cluster| {
+        let kept = coffer_model::eso::external_secret::IMMUTABLE_KEPT;
+        cluster.external_secrets[0]["status"] = ready("True", "SecretSynced", kept);
+    };
+    check(damage, "the immutable Secret has other values", "delete the Secret");
+}
+
+#[test]
+fn a_ready_condition_from_before_an_edit_proves_nothing() {
+    for (synced, expected) in [("1-hash", Outcome::Unknown), ("2-hash", Outcome::Passed)] {
+        let mut cluster = Cluster::working();
+        cluster.external_secrets[0]["metadata"]["generation"] = 2.into();
+        cluster.external_secrets[0]["status"]["syncedResourceVersion"] = synced.into();
+        assert_eq!(evaluate(&cluster.observed()).outcome(), expected);
+    }
 }
 
 #[test]

@@ -26,7 +26,7 @@ use coffer_resolver::TrustedNamespaces;
 use coffer_restart::Request;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::gather::{self, Passes};
-use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch};
+use coffer_trace::{Acknowledgement, FileReads, Isolation, Options, ReferenceTable, ValueSearch};
 use coffer_types::time::Clock;
 use kube::Client;
 
@@ -107,10 +107,15 @@ pub fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Opt
     options.probation = coffer_inventory::pod::health::PROBATION;
     options.value_search = Some(Arc::new(ValueSearch::new(Vec::new())));
     options.awaited = vec![secret.to_owned()];
-    options.files_read_once = !rereads_files;
+    options.file_reads = file_reads(rereads_files);
     options.annotation_passes_old_values = true;
     options.doubts_claims = true;
     options
+}
+
+/// A rotation applies what its ExternalSecret declares to the pods of copies too.
+fn file_reads(rereads_files: bool) -> FileReads {
+    if rereads_files { FileReads::Repeated } else { FileReads::Once }
 }
 
 #[async_trait]

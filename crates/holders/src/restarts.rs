@@ -58,7 +58,7 @@ impl Attempt {
 impl Restarts {
     pub(crate) fn new(Tracer { client, clock, mut request, .. }: Tracer, inquiry: &Inquiry) -> Self {
         let mut options = Options::new(clock);
-        options.files_read_once = !inquiry.rereads_files;
+        options.file_reads = crate::file_reads(inquiry.rereads_files);
         options.rotation_start = Some(inquiry.since);
 
         request.wait = true;

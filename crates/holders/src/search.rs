@@ -156,7 +156,7 @@ impl Search {
     /// Traces `copy`, and returns the first finding about its pods or workloads, or the error.
     async fn stale_pod(&self, copy: &ObjectRef) -> Option<String> {
         let mut options = self.tracer.options_in(&self.secret.namespace);
-        options.files_read_once = self.options.files_read_once;
+        options.file_reads = self.options.file_reads;
         options.follow_copies = true;
         options.awaited = vec![copy.name.clone()];
 

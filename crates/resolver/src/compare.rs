@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::optional::OptionalEntries;
+use coffer_model::eso::Condition;
+use coffer_model::eso::external_secret::IMMUTABLE_KEPT;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
@@ -22,7 +24,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::fetch::{EntryPath, VersionDates};
 use crate::lookup::Snapshot;
 use crate::mixed::MixedKeys;
-use crate::spec::{DeletionPolicy, ExternalSecret, Spec};
+use crate::spec::{DeletionPolicy, ExternalSecret, Spec, calls_random_function};
 use crate::stores::reads::{Freshness, WINDOW};
 use crate::{Config, Error, ErrorKind, Resolver, managed, render};
 
@@ -124,6 +126,15 @@ pub fn is_overdue(owner: &ExternalSecret, now: Timestamp) -> bool {
     let blocked = |time| spec.windows.as_ref().is_some_and(|windows| windows.blocked_for(time).is_some());
     let is_due = owner.status.refresh_time.is_some_and(|last| is_late(last, spec.interval, now));
     spec.is_periodic() && is_due && !blocked(now) && !blocked(earlier)
+}
+
+/// Whether the operator reports that the immutable target of `owner` lacks the store's present values. A target with
+/// generated values does not count, because those are meant to stay.
+pub fn is_frozen(owner: &ExternalSecret) -> bool {
+    let is_random =
+        |spec: &Spec| spec.target.template.as_deref().is_some_and(|it| calls_random_function(it, None));
+    Condition::ready(&owner.status.conditions).is_some_and(|it| it.message.starts_with(IMMUTABLE_KEPT))
+        && owner.spec.as_deref().is_ok_and(|spec| !spec.has_generators() && !is_random(spec))
 }
 
 /// Whether the refresh or push that follows the one at `last` should have happened well before `now`. With an

@@ -25,6 +25,8 @@ use crate::store::RECORD;
 use crate::{advice, command};
 
 const NEXT: &str = "it is next";
+/// The seconds without a write of the record after which a workload that is next is no longer known to get its turn.
+const UNATTENDED_AFTER: i64 = 300;
 
 /// A change of a Secret or ConfigMap that has not reached all the workloads that are to be restarted for it.
 #[derive(Debug, Clone, Serialize)]
@@ -39,6 +41,8 @@ pub struct Change {
     pub phase: Phase,
     /// How far it has come, and what that workload does.
     pub message: String,
+    /// Whether a workload is next, and no command or restarter has acted for five minutes.
+    pub unattended: bool,
     /// The command that continues the change, or "" if none is needed or would help.
     pub fix: String,
     /// Its workloads, by name.
@@ -167,6 +171,8 @@ fn change(snapshot: &Snapshot<'_>, plan: &Plan, input: &Input, options: &Options
             worst.status.name,
             worst.status.message
         ),
+        unattended: worst.is_next
+            && snapshot.observed.stored.written.is_some_and(|it| it + UNATTENDED_AFTER < snapshot.now),
         fix: fix(&rows, worst, &plan.namespace, input, options).unwrap_or_default(),
         workloads: rows.into_iter().map(|it| it.status).collect(),
     })

@@ -48,6 +48,8 @@ pub struct Stored {
     pub record: Record,
     /// The Secret's resource version, if it exists.
     pub version: Option<String>,
+    /// When the Secret had last been written, at the time of its read.
+    pub(crate) written: Option<i64>,
     /// Why the record is kept only in memory, if it is.
     pub(crate) refusal: Option<String>,
     /// Whether a Secret with the record's name exists that is not a record, or may not be read. It is never
@@ -77,7 +79,8 @@ impl Stored {
 
         let is_foreign = secret.is_some() && own.is_none();
         let refusal = is_foreign.then(|| format!("the Secret {RECORD} has another type than {TYPE}"));
-        Ok(Self { record, version: own.map(|it| it.version().to_owned()), refusal, is_foreign })
+        let written = own.and_then(Secret::written);
+        Ok(Self { record, version: own.map(|it| it.version().to_owned()), written, refusal, is_foreign })
     }
 }
 

@@ -38,7 +38,6 @@ pub mod wait;
 
 pub use self::course::Course;
 pub use self::evaluate::facts::{Trace, Traces};
-pub use self::evaluate::links::Link;
 pub use self::evaluate::problem::{Problem, ProblemKind};
 pub use self::evaluate::under_way::{ChangeKind, UnderWay};
 pub use self::output::finding::{Finding, FindingKind, Part, Severity, TracedCopy};
@@ -56,5 +55,5 @@ pub use self::search::copies::values::whole::CopiedValue;
 pub use self::search::copies::values::{InvalidValue, Value, ValueSearch, has_same_credentials};
 pub use self::search::holders::table::{InvalidTable, ReferenceTable};
 pub use self::search::holders::unchecked::{Acknowledgement, InvalidAcknowledgement, UncheckedHolder};
-pub use self::search::options::{Options, ProgressListener};
+pub use self::search::options::{FileReads, Options, ProgressListener};
 pub use self::search::owner::OwnerCondition;

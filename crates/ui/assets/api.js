@@ -97,8 +97,6 @@ export class Feed {
   failure = null;
   /** The time at which `data` was read from the cluster. */
   readAt = 0;
-  /** The time of the first of the present failures. */
-  failingSince = 0;
   #outdated = false;
   #confirmedAt = 0;
   #version = "";
@@ -141,7 +139,6 @@ export class Feed {
       if (!document.hidden) {
         const { body, failure } = await request(this.#path, { ...this.#parameters, have: this.#version });
         if (turn !== this.#turn) return;
-        if (!this.failure) this.failingSince = Date.now();
         this.failure = failure ?? body.failure;
         this.#version = String(body?.version ?? "");
         if (body) {

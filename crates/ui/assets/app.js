@@ -1,14 +1,14 @@
 // @ts-check
 // Connects the address bar, the feeds and the pages, and handles the user's actions.
 
-/** @import { Child, Failure, Listing, Session } from "./types.d.ts" */
+/** @import { Child, Failure, Listing, Session, Traced } from "./types.d.ts" */
 import { Feed, offerToken, request } from "./api.js";
 import { drawEdges } from "./diagram.js";
 import { h, patch, printable } from "./dom.js";
 import { listenToKeys } from "./keyboard.js";
 import { keysPage } from "./keys.js";
 import { overview } from "./overview.js";
-import { failed, icon, notice } from "./parts.js";
+import { failed, icon, notice, time } from "./parts.js";
 import { rotationsPage } from "./rotations.js";
 import { changed, currentRoute, href } from "./route.js";
 import { secretPage } from "./secret.js";
@@ -30,9 +30,12 @@ let sessionFailure;
  * @type {Map<string, Feed<never>>}
  */
 let feeds = new Map();
-let overviewLink = href([]);
+/** The namespace of the list that was shown last, which the other lists take over. */
+let chosenNamespace = "";
+/** @type {Record<string, string>} The overview's filters when it was shown last. */
+let overviewFilters = {};
 /** The list that was shown last, to which Esc returns. */
-let listLink = overviewLink;
+let listLink = href([]);
 /** The page that was shown last, and whether its row still has to receive the focus. */
 let shown = { link: "", returnTo: "" };
 /** The lists for which `narrow` has already switched to the kubeconfig's namespace. */
@@ -55,21 +58,20 @@ function page(session) {
     return feed;
   };
   const warning = (/** @type {string} */ namespace) =>
-    operatorWarning(follow("operator"), href(["stores"], { namespace }));
+    operatorWarning(follow("operator", { namespace }), href(["stores"], { namespace }));
   /** @type {() => [string, Child]} */
   const choose = () => {
     const { path, parameters } = currentRoute();
+    if (path[0] !== "secrets" && path[0] !== "keys") chosenNamespace = parameters.get("namespace") ?? "";
     if (path.length === 0) {
       const [namespace, search, verdict, sort, page] = ["namespace", "search", "verdict", "sort", "page"]
         .map((name) => parameters.get(name) ?? "");
       const feed = follow("overview", { namespace }, { search, verdict, sort, page });
-      // A cluster without ExternalSecrets needs no operator.
-      const isSynced = /** @type {Feed<Listing>} */ (feed).data?.columns.includes("sync");
-      overviewLink = changed({});
-      listLink = overviewLink;
+      overviewFilters = { namespace, search, verdict, sort, page };
+      listLink = changed({});
       if (!namespace) narrow("Secrets", feed, session);
       return ["Secrets", [
-        isSynced && warning(namespace),
+        /** @type {Feed<Listing>} */ (feed).data?.needsOperator && warning(namespace),
         overview(feed, { namespace, search, verdict, sort, page }, session),
       ]];
     }
@@ -87,6 +89,8 @@ function page(session) {
     if (path.length === 1 && path[0] === "stores") {
       const [namespace, search] = ["namespace", "search"].map((name) => parameters.get(name) ?? "");
       const feed = follow("installation", { namespace });
+      listLink = changed({});
+      if (!namespace) narrow("ExternalSecrets", feed, session);
       return ["Stores", storesPage(feed, { namespace, search }, session.namespace)];
     }
     if (path.length === 3 && path[0] === "secrets") {
@@ -96,7 +100,11 @@ function page(session) {
         expanded: parameters.get("workloads") === "all",
         evidence: parameters.get("evidence") ?? "",
       };
-      return [`${secret.namespace}/${secret.name}`, secretPage(follow("secret", secret), view, session)];
+      const feed = follow("secret", secret);
+      return [`${secret.namespace}/${secret.name}`, [
+        /** @type {Feed<Traced>} */ (feed).data?.needsOperator && warning(secret.namespace),
+        secretPage(feed, view, session),
+      ]];
     }
     if (path.length === 1 && path[0] === "keys") {
       const keys = follow("keys");
@@ -144,17 +152,21 @@ function header() {
   const tab = (/** @type {string} */ name, /** @type {string} */ link) =>
     h("a", { href: link, "aria-current": name.toLowerCase() === section && "page" }, name);
   const [tone, state] = connection();
+  const [feed] = feeds.values();
+  const scope = { namespace: chosenNamespace };
+  const page = overviewFilters.namespace === chosenNamespace ? overviewFilters.page : "";
   return [
     h("a.brand", { href: href([]) }, h("img", { src: "/assets/icon.svg", alt: "" }), "Coffer"),
     h(
       "nav",
       { "aria-label": "Pages" },
-      tab("Secrets", overviewLink),
-      tab("Rotations", href(["rotations"])),
-      tab("Stores", href(["stores"])),
+      tab("Secrets", href([], { ...overviewFilters, ...scope, page })),
+      tab("Rotations", href(["rotations"], scope)),
+      tab("Stores", href(["stores"], scope)),
       tab("Keys", href(["keys"])),
     ),
     h("span.server.mono", {}, session?.context && [h("strong", {}, session.context), " · "], session?.server),
+    feed?.data && h("span.age.muted", {}, "read ", time(feed.readAt)),
     h("span.connection", { role: "status", "data-tone": tone, title: state }, state),
     h(
       "button",

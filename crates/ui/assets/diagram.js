@@ -1,9 +1,9 @@
 // @ts-check
 // The diagram of one Secret: store, ExternalSecret, Secret and stored copy, workloads, pods.
 
-/** @import { Assessed, Box, Child, Part, State, Trace } from "./types.d.ts" */
+/** @import { Box, Child, Part, Trace, Traced } from "./types.d.ts" */
 import { h, patch, svg } from "./dom.js";
-import { badge, count, icon, ROWS, some, time } from "./parts.js";
+import { badgeOf, count, icon, ROWS, some, time } from "./parts.js";
 import { changed } from "./route.js";
 
 /** The most workloads, and pods of each, that are drawn. The least urgent ones are left out. */
@@ -16,10 +16,11 @@ const UNREAD_STORES = ["not found", "not visible"];
 /**
  * The diagram of one Secret. A column that is known to be empty is omitted, and one that could not be read
  * says so.
- * @param {Assessed} traced
+ * @param {Traced} traced
  * @param {boolean} expanded Whether each current workload has its own node.
  */
-export function diagram({ report, links }, expanded) {
+export function diagram(traced, expanded) {
+  const { report, links } = traced;
   const parts = Map.groupBy(links, (link) => link.part);
   const of = (/** @type {Part} */ part) => parts.get(part) ?? [];
   const [secret, copy] = [of("secret")[0], of("atRest")[0]];
@@ -28,7 +29,7 @@ export function diagram({ report, links }, expanded) {
     const description = sources.find((source) => source.store === link.object)?.provider ?? "";
     // A store that was read is described by its provider and its address.
     const provider = !UNREAD_STORES.includes(description) && description.split(" ")[0];
-    const read = link.label !== "generator" &&
+    const read = link.tone !== "neutral" &&
       time(sources.find((source) => source.externalSecret === link.parent)?.compared);
     return node(link, "source", [provider, read && h("div", {}, "read ", read)], {
       "data-to": id("sync", link.parent),
@@ -39,16 +40,15 @@ export function diagram({ report, links }, expanded) {
     const synced = time(sources.find((source) => source.externalSecret === link.object)?.lastSync);
     return node(link, "source", synced && ["last sync ", synced], toSecret);
   });
-  const owned = report.owner && !report.source && owner(report, of("sync")[0], toSecret);
+  const conditions = some(report.ownerConditions.map(({ type, status }) => `${type}=${status}`));
+  const owned = report.owner && !report.source && node(of("sync")[0], "source", conditions, toSecret);
   const { provider, key } = report.atRest;
   const unlisted = (/** @type {string} */ resource, /** @type {string} */ kinds) => {
     const result = report.searched.findLast((search) => search.resource === resource)?.result;
     return (result === "forbidden" || result === "failed") && absent(`${kinds} cannot be listed`);
   };
   const writers = owned || (syncs.length > 0 ? syncs : unlisted("externalsecrets", "ExternalSecrets"));
-  const users = of("workload").length > 0
-    ? branches({ report, links }, secret, expanded)
-    : unlisted("pods", "Pods");
+  const users = of("workload").length > 0 ? branches(traced, secret, expanded) : unlisted("pods", "Pods");
   return [
     h(
       "div.diagram",
@@ -77,11 +77,11 @@ export function diagram({ report, links }, expanded) {
 }
 
 /**
- * The workloads whose pods are all up to date. Those that are only presumed to be come first.
+ * The workloads whose pods are all up to date.
  * @param {Box[]} links
  */
 export function currentWorkloads(links) {
-  return links.filter((link) => link.part === "workload" && link.verdict === "current");
+  return links.filter((link) => link.part === "workload" && link.tone === "current");
 }
 
 /**
@@ -99,28 +99,14 @@ export function expander(expanded, what) {
 }
 
 /**
- * @param {Trace} report
- * @param {Box | undefined} link It exists only if a finding concerns the owner.
- * @param {Record<string, string>} edges
- */
-function owner(report, link, edges) {
-  const conditions = some(report.ownerConditions.map(({ type, status }) => `${type}=${status}`));
-  /** @type {State} */
-  const value = { tone: "neutral", label: "manages it" };
-  /** @type {Box} */
-  const box = link ?? { part: "sync", object: report.owner, parent: "", verdict: "current", value, ...value };
-  return node(box, "source", conditions, edges);
-}
-
-/**
  * The diagram's rows of workloads with their pods: first those that need attention, then the current ones.
- * @param {Assessed} traced
+ * @param {Traced} traced
  * @param {Box} secret
  * @param {boolean} expanded
  */
 function branches({ report, links }, secret, expanded) {
   const pods = Map.groupBy(links.filter((link) => link.part === "pod"), (link) => link.parent);
-  const behind = links.filter((link) => link.part === "workload" && link.verdict !== "current");
+  const behind = links.filter((link) => link.part === "workload" && link.tone !== "current");
   const current = currentWorkloads(links);
   const first = (/** @type {Box[]} */ all, /** @type {number} */ limit) => [
     all.slice(0, limit).map((link) => branch(link, pods.get(link.object) ?? [], secret, report)),
@@ -196,7 +182,7 @@ function node(link, evidence, detail, edges) {
 
 /** @param {Box} link */
 function states({ health, value }) {
-  return h("span.states", {}, [health, value].map((state) => state && badge(state.tone, state.label)));
+  return h("span.states", {}, [health, value].map((state) => state && badgeOf(state)));
 }
 
 /**

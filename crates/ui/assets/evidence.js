@@ -1,12 +1,12 @@
 // @ts-check
 // The cards with the evidence about one Secret: its consumers, source, stored copy and other holders.
 
-/** @import { Assessed, Child, Consumer, Session, Source, Trace } from "./types.d.ts" */
+/** @import { Child, Consumer, Session, Source, Trace, Traced } from "./types.d.ts" */
 import { currentWorkloads, expander } from "./diagram.js";
 import { h } from "./dom.js";
-import { stateOfUse } from "./health.js";
 import {
   badge,
+  badgeOf,
   card,
   count,
   facts,
@@ -44,28 +44,20 @@ const COPIES = {
 };
 
 /**
- * @param {Consumer} use
- * @param {Trace} report
- */
-function useBadge(use, report) {
-  const { tone, label } = stateOfUse(use, report);
-  return badge(tone, label);
-}
-
-/**
- * @param {Assessed} traced
+ * @param {Traced} traced
  * @param {boolean} expanded Whether the uses of current workloads are listed.
  */
-export function consumers({ report, links }, expanded) {
+export function consumers({ report, links, uses: states }, expanded) {
   const current = new Set(currentWorkloads(links).map((link) => link.object));
-  const uses = report.consumers.filter((it) => expanded || !current.has(it.workload));
+  const uses = report.consumers.map((it, index) => ({ ...it, badge: states[index] }))
+    .filter((it) => expanded || !current.has(it.workload));
   const same = (/** @type {Consumer} */ it) =>
     JSON.stringify([it.workload, it.kind, it.place, it.state, it.message]);
   const groups = ["stale", "unknown", "current"].flatMap((verdict) => [
     ...Map.groupBy(uses.filter((it) => it.verdict === verdict), same).values(),
   ]);
   const rows = groups.slice(0, ROWS).map(([use, ...others]) => [
-    useBadge(use, report),
+    badgeOf(use.badge),
     [
       prose(use.workload),
       h("div.muted.mono", {}, prose(use.pod), others.length > 0 && ` and ${number(others.length)} more`),
@@ -148,8 +140,10 @@ export function stored({ secret, atRest }) {
   );
 }
 
-/** @param {Trace} trace */
-export function elsewhere({ references, copies, uncheckedHolders = [] }) {
+/** @param {Traced} traced */
+export function elsewhere({ report, copies: states }) {
+  const { references, uncheckedHolders = [] } = report;
+  const copies = report.copies.map((it, index) => ({ ...it, badge: states[index] }));
   return [
     list(
       "holders",
@@ -165,7 +159,7 @@ export function elsewhere({ references, copies, uncheckedHolders = [] }) {
       ],
     ),
     list("copies", "Copies", copies, ["Verdict", "Object", "Namespace", "Kind", "Evidence"], (it) => [
-      badge(it.verdict === "stale" ? "behind" : it.verdict, it.verdict),
+      badgeOf(it.badge),
       it.object.startsWith("Secret/")
         ? h("a", { href: href(["secrets", it.namespace, it.object.replace("Secret/", "")]) }, it.object)
         : it.object,

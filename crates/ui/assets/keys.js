@@ -6,6 +6,7 @@
 import { h } from "./dom.js";
 import {
   badge,
+  badgeOf,
   bar,
   card,
   command,
@@ -21,9 +22,6 @@ import {
 } from "./parts.js";
 
 /** @typedef {Feed<Assessment<Keys>>} KeysFeed */
-
-const HEALTH = { current: "healthy", unknown: "unknown", stale: "has a problem" };
-const AUDIT = { current: "no finding", unknown: "unknown", stale: "not clean" };
 
 /** @type {Record<string, Tone>} */
 const TONES = {
@@ -50,7 +48,7 @@ const HISTORY = 8;
  * @returns {Child}
  */
 export function keysPage({ keys, peer, audit }, session) {
-  const verdict = keys.isLive && keys.data?.verdict;
+  const verdict = keys.isLive && keys.data?.badge;
   const flags = session.connectionFlags;
   const absent = [
     h("p", {}, "On a cluster, start ", mono("coffer keys run"), " and the agents, then run:"),
@@ -78,15 +76,15 @@ export function keysPage({ keys, peer, audit }, session) {
   // The other site matters most while this one is down, so it is not inside this one's report.
   const other = peer && report(peer, (status) => site("peer", "Other site", status, session.peer ?? ""));
   return [
-    h("div.heading", {}, h("h1", {}, "Encryption keys"), verdict && badge(verdict, HEALTH[verdict])),
-    auditLeads && auditCard(audit, keys, session),
+    h("div.heading", {}, h("h1", {}, "Encryption keys"), verdict && badgeOf(verdict)),
+    auditLeads && auditCard(audit, session),
     report(keys, (status) => [
       rotation(status, flags),
       h("div.pair", {}, objects(status.report), history(status.report)),
       !peer && h("div.pair", {}, local(status), counterpart(status.report)),
     ], { absent, forbidden: h("p", {}, "You need the permission to get the EtcdEncryptionConfig default.") }),
     peer && h("div.pair", {}, keys.data && h("div", {}, report(keys, local)), h("div", {}, other)),
-    !auditLeads && auditCard(audit, keys, session),
+    !auditLeads && auditCard(audit, session),
   ];
 }
 
@@ -182,13 +180,13 @@ function conditionLine({ type, status, reason, message }) {
  * @param {Assessment<Keys>} status
  * @param {string} server
  */
-function site(id, heading, { report: keys, verdict }, server) {
+function site(id, heading, { report: keys, badge: verdict }, server) {
   const nodes = keys.nodes.map(({ name, state, message }) =>
     h("div.line", {}, name, badge(TONES[state] ?? "unknown", state), muted(message))
   );
   return card(
     id,
-    [`${heading}: ${keys.role ?? "role unknown"}`, badge(verdict, HEALTH[verdict])],
+    [`${heading}: ${keys.role ?? "role unknown"}`, badgeOf(verdict)],
     facts([
       ["Server", mono(server)],
       ["Phase", [keys.phase, keys.message && muted(` · ${keys.message}`)]],
@@ -232,28 +230,17 @@ function counterpart({ role, conditions }) {
 
 /**
  * @param {Feed<Assessment<Audit>>} audit
- * @param {KeysFeed} keys
  * @param {Session} session
  */
-function auditCard(audit, keys, { connectionFlags: flags, storeFlags }) {
+function auditCard(audit, { connectionFlags: flags, storeFlags }) {
   const listAll = `coffer audit${storeFlags || ` --api-server${flags}`} -o json`;
   const etcd = etcdAdvice(flags);
   const forbidden = [h("p", {}, "On Coffer's API server, you need to get /coffer/v1/audit."), etcd];
-  // Audits are rare, so the keys notice an outage first.
-  const outage = keys.failure?.cause === "disconnected" && audit.readAt < keys.failingSince;
-  const { data, readAt } = audit;
-  const shown = outage && data ? { data, readAt, failure: keys.failure, isLive: false } : audit;
-  const managed = keys.data?.report.phase === "Migrating";
+  const { data, isLive, readAt } = audit;
   return card(
     "audit",
-    [
-      "Audit of the store",
-      shown.isLive && data && [badge(data.verdict, AUDIT[data.verdict]), muted(time(readAt))],
-    ],
-    report(shown, (result) => audited(managed ? { ...result, fix: "" } : result, listAll), {
-      absent: etcd,
-      forbidden,
-    }),
+    ["Audit of the store", isLive && data && [badgeOf(data.badge), muted(time(readAt))]],
+    report(audit, (result) => audited(result, listAll), { absent: etcd, forbidden }),
   );
 }
 

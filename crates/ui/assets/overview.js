@@ -1,19 +1,18 @@
 // @ts-check
 // The overview: one page of Secrets, most urgent first. The server orders, filters and pages them.
 
-/** @import { Child, Listing, Problem, Row, Session, Standing, State, Tone } from "./types.d.ts" */
+/** @import { Child, Listing, Row, Session, State } from "./types.d.ts" */
 /** @import { Feed } from "./api.js" */
 import { h } from "./dom.js";
-import { URGENCY } from "./health.js";
 import {
   age,
   badge,
+  badgeOf,
   bar,
   card,
   command,
   count,
   coverage,
-  distinct,
   grid,
   icon,
   muted,
@@ -21,9 +20,9 @@ import {
   number,
   prose,
   report,
-  STANDINGS,
   time,
   underWay,
+  whole,
 } from "./parts.js";
 import { changed, href } from "./route.js";
 
@@ -34,11 +33,11 @@ import { changed, href } from "./route.js";
  * @type {{ id: string, name: string, kind?: string, cell: (row: Row) => Child }[]}
  */
 const COLUMNS = [
-  { id: "", name: "Verdict", cell: verdict },
+  { id: "", name: "Verdict", cell: (row) => badgeOf(row.verdict) },
   { id: "name", name: "Secret", cell: (row) => secretLink(row) },
   { id: "findings", name: "Findings", cell: findings },
   { id: "owner", name: "Owner", cell: owner },
-  { id: "sync", name: "Sync", kind: "short", cell: sync },
+  { id: "sync", name: "Sync", kind: "short", cell: (row) => row.sync && quiet(row.sync) },
   { id: "rotation", name: "Rotation", kind: "short", cell: rotation },
   { id: "pods", name: "Current pods", kind: "number", cell: pods },
   { id: "age", name: "Age", kind: "number", cell: ageOfValue },
@@ -136,11 +135,8 @@ function alternatives({ namespace }, session) {
 function content(listing, filters, session) {
   const failedLists = listing.searched.some((search) => search.result === "failed");
   const hidden = new Set(listing.searched.filter((it) => it.result === "forbidden").map((it) => it.resource));
-  const changes = listing.changing.flatMap((row) =>
-    distinct(row.underWay).map((it) => underWay(it, secretLink(row)))
-  );
-  const verdicts = /** @type {[Standing, string][]} */ (Object.entries(STANDINGS))
-    .map(([id, label]) => ({ id, tone: id, label, size: listing.counts[id] }));
+  const changes = listing.changing.flatMap((row) => row.changes.map((it) => underWay(it, secretLink(row))));
+  const verdicts = listing.groups.map((group) => ({ ...group, size: listing.counts[group.id] }));
   return [
     hidden.size > 0 &&
     h(
@@ -255,54 +251,15 @@ function sortable({ id, name, kind }, sort) {
 }
 
 /**
- * The badge of a row, which names its most urgent problem, or else its verdict.
- * @param {Row} row
- */
-function verdict(row) {
-  const stalled = distinct(row.underWay).find((change) => change.standing === "stale");
-  if (stalled) return badge("stale", stalled.title);
-
-  const standing = row.standing ?? row.verdict;
-  if (standing === "unknown" && row.unreadyPods > 0) return badge(standing, "not ready");
-  const worst = problems(row).find((problem) => problem.standing === standing);
-  if (!worst || standing === "inProgress") return badge(standing, STANDINGS[standing]);
-  return badge(toneOfProblem(worst), kindOf(worst));
-}
-
-/**
- * A row's problems, most urgent first: what is broken precedes what is stale.
- * @param {Row} row
- */
-function problems(row) {
-  const urgency = (/** @type {Problem} */ problem) => URGENCY.indexOf(toneOfProblem(problem));
-  return row.problems.filter((it) => it.standing !== "current").sort((one, other) =>
-    urgency(other) - urgency(one)
-  );
-}
-
-/**
- * @param {Problem} problem
- * @returns {Tone}
- */
-function toneOfProblem({ kind, standing }) {
-  return kind === "stale" && standing === "stale" ? "behind" : standing;
-}
-
-/** @param {Problem} problem */
-function kindOf({ kind }) {
-  return kind.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
-}
-
-/**
  * @param {{ namespace: string, name: string }} object
  * @param {string} [secret] The name of its Secret, if that differs.
  */
 export function secretLink({ namespace, name }, secret) {
   return h(
     "a.name",
-    { href: href(["secrets", namespace, secret || name]), "data-stop": true },
-    h("span.muted.whole", {}, `${namespace}/`),
-    h("span.whole", {}, name),
+    { href: href(["secrets", namespace, secret || name]), title: `${namespace}/${name}`, "data-stop": true },
+    muted(whole(`${namespace}/`)),
+    whole(name),
   );
 }
 
@@ -325,69 +282,37 @@ function ageOfValue(row) {
  * their own card.
  * @param {Row} row
  */
-function findings(row) {
-  const isChange = (/** @type {Problem} */ { kind }) => /^(rotation|restart)/.test(kind);
-  const isInText = (/** @type {Problem} */ { object }) =>
-    row.findingSubjects.some((subject) => typeof subject === "object" && subject.object === object);
-  const named = problems(row).filter((it) => it.object && !isChange(it) && !isInText(it));
-  const line = (/** @type {Problem} */ problem) =>
+function findings({ findings, problems }) {
+  const line = (/** @type {Row["problems"][number]} */ { object, since, badge }) =>
     h(
       "div.problem",
-      { "data-tone": toneOfProblem(problem) },
-      prose(problem.object),
+      { "data-tone": badge.tone },
+      prose(object),
       " ",
-      h("span.kind", {}, kindOf(problem)),
-      problem.since && [" ", h("span.whole", {}, "for ", age(problem.since))],
+      h("span.kind", {}, badge.label),
+      since && [" ", h("span.whole", {}, "for ", age(since))],
     );
   return [
-    remarks(row),
-    named.slice(0, PROBLEMS).map(line),
-    named.length > PROBLEMS && h("div.problem", {}, `and ${number(named.length - PROBLEMS)} more`),
+    findings.map(({ text, tone }, index) => [index > 0 && "; ", tone ? badge(tone, text) : prose(text)]),
+    problems.slice(0, PROBLEMS).map(line),
+    problems.length > PROBLEMS && h("div.problem", {}, `and ${number(problems.length - PROBLEMS)} more`),
   ];
 }
 
-/** @param {Row} row */
-function remarks(row) {
-  const all = row.findings.map((text, index) => ({ text, subject: row.findingSubjects[index] }));
-  return all.filter(({ subject }) => subject !== "stuckChange").map(({ text, subject }, index) => [
-    index > 0 && "; ",
-    subject === "expiringCertificate" ? badge("warning", text) : prose(text),
-  ]);
+/** @param {State} state A neutral one gets no badge. */
+function quiet({ tone, label }) {
+  return tone === "neutral" ? muted(label) : badge(tone, label);
 }
 
 /** @param {Row} row */
-function sync({ sync }) {
-  return sync === "synced" ? muted(sync) : sync && badge("stale", sync);
+function rotation({ rotation, rotated }) {
+  return rotation ? quiet(rotation) : rotated && h("span", {}, "rotated ", time(rotated));
 }
 
 /** @param {Row} row */
-function rotation({ rotation }) {
-  if (!rotation) return null;
-  const { stage, stuck, generation, delivered } = rotation;
-  if (stuck) return badge("stale", stage);
-  if (stage !== "finished") return badge("inProgress", stage);
-  return generation > 1 ? h("span", {}, "rotated ", time(delivered)) : muted("first value");
-}
-
-/** @param {Row} row */
-function pods(row) {
-  const { pods, stalePods, unknownPods, possiblyStalePods, restartingPods, updatingPods, failingPods } = row;
-  const current = pods - stalePods - unknownPods;
-  return pods > 0 && h(
-    "span.progress",
-    {},
-    `${number(current)} of ${number(pods)}`,
-    bar([
-      ["current", current],
-      ["inProgress", restartingPods + updatingPods],
-      [
-        row.standing === "inProgress" ? "inProgress" : "unknown",
-        unknownPods - updatingPods + possiblyStalePods,
-      ],
-      ["behind", Math.max(0, stalePods - possiblyStalePods - restartingPods - failingPods)],
-      ["stale", failingPods],
-    ], pods),
-  );
+function pods({ pods, currentPods, podsByTone }) {
+  return pods > 0 &&
+    h("span.progress", {}, `${number(currentPods)} of ${number(pods)}`, bar(podsByTone, pods));
 }
 
 /**

@@ -1,12 +1,14 @@
 // @ts-check
 // The elements that all pages share.
 
-/** @import { Child, Failure, Search, Standing, Tone, UnderWay } from "./types.d.ts" */
+/** @import { Change, Child, Failure, Search, State, Tone } from "./types.d.ts" */
 /** @import { Feed } from "./api.js" */
 import { h, nodes, svg } from "./dom.js";
 
 /** The most rows that one list shows. `coffer trace` prints all. */
 export const ROWS = 100;
+
+const LONG_NAME = 20;
 
 const CIRCLE = "M8 1.75a6.25 6.25 0 1 0 0 12.5a6.25 6.25 0 1 0 0-12.5";
 const ICONS = {
@@ -39,61 +41,31 @@ export function icon(name) {
   );
 }
 
-/** @type {Record<Standing, string>} From most to least urgent. */
-export const STANDINGS = {
-  stale: "stale or broken",
-  possiblyStale: "possibly stale",
-  unknown: "unknown",
-  inProgress: "in progress",
-  current: "current",
-};
-
-/**
- * The tone of a state. Red is for what is broken, so "in progress" and "possibly stale" have their own.
- * @param {{ verdict: Tone, label: string }} state
- * @returns {Tone}
- */
-export function toneOf({ verdict, label }) {
-  if (label === STANDINGS.inProgress) return "inProgress";
-  return label === STANDINGS.possiblyStale ? "possiblyStale" : verdict;
-}
-
 /**
  * A state, shown by shape, word and colour.
- * @param {Tone} verdict
+ * @param {Tone} tone
  * @param {string} label
  */
-export function badge(verdict, label) {
-  const tone = toneOf({ verdict, label });
+export function badge(tone, label) {
   return h("span.badge", { "data-tone": tone }, icon(tone), label);
 }
 
-/**
- * The changes of one Secret, without a restart that only repeats the state of its rotation.
- * @param {UnderWay[]} changes
- */
-export function distinct(changes) {
-  const isRotation = (/** @type {UnderWay} */ it) => it.kind.startsWith("rotation");
-  const isHalted = changes.some((it) => it.kind === "restartHalted");
-  const rotations = changes.filter(isRotation)
-    // The stage, with which a message starts, has its own place on each page.
-    .map((it) => ({ ...it, message: it.obstacle }))
-    .map((it) => isHalted && it.standing === "stale" ? { ...it, title: "rotation halted" } : it);
-  const restarts = changes.filter((it) => !rotations.some(({ standing }) => standing === it.standing));
-  return [...rotations, ...restarts];
+/** @param {State} state A state that the server has sent. */
+export function badgeOf({ tone, label }) {
+  return badge(tone, label);
 }
 
 /**
  * A rotation or restart, as an item of a list of findings.
- * @param {UnderWay} change
+ * @param {Change} change
  * @param {Child} [subject]
  */
-export function underWay({ standing, title, message, fix }, subject) {
+export function underWay({ tone, label, message, fix }, subject) {
   return h(
     "li",
-    { "data-tone": standing },
-    h("span.mark", { role: "img", "aria-label": STANDINGS[standing] }, icon(standing)),
-    h("p", {}, subject && [subject, " · "], h("strong", {}, title), ": ", prose(message)),
+    { "data-tone": tone },
+    h("span.mark", { "aria-hidden": "true" }, icon(tone)),
+    h("p", {}, subject && [subject, " · "], h("strong", {}, label), ": ", prose(message)),
     fix && command(fix),
   );
 }
@@ -175,7 +147,15 @@ export function facts(pairs) {
  * @param {string} text
  */
 export function prose(text) {
-  return text.split(/( )/).map((word) => word.includes("-") ? h("span.whole", {}, word) : word);
+  return text.split(/( )/).map((word) => word.includes("-") ? whole(word) : word);
+}
+
+/**
+ * A name that stays on one line. A list shortens a long one, so its title has all of it.
+ * @param {string} name
+ */
+export function whole(name) {
+  return h("span.whole", { title: name.length > LONG_NAME && name }, name);
 }
 
 /** @param {Child[]} content */
@@ -285,7 +265,7 @@ export function failed({ cause, message, hint }, advice) {
 /**
  * A report, or the reason for its absence. Data that is not live is marked as such.
  * @template Data
- * @param {Pick<Feed<Data>, "data" | "failure" | "isLive" | "readAt">} feed
+ * @param {Feed<Data>} feed
  * @param {(data: Data) => Child} render
  * @param {Partial<Record<Failure["cause"], Child>>} [advice]
  */

@@ -1,7 +1,7 @@
 // @ts-check
 // The rotation of one Secret: its stages and timeline, and as evidence its generations and history.
 
-/** @import { Child, Generation, Rotation, Tone, Trace } from "./types.d.ts" */
+/** @import { Child, Generation, Rotation, Tone, Trace, Traced } from "./types.d.ts" */
 import { h } from "./dom.js";
 import { chart, historyTable, legend } from "./generations.js";
 import { badge, card, muted, some, table, time } from "./parts.js";
@@ -25,19 +25,24 @@ const TONES = {
 };
 
 /**
- * @param {Trace} trace
+ * @param {Traced} traced
  * @returns {Child}
  */
-export function rotation({ rotations, credentialExpires }) {
+export function rotation({ report: { rotations, credentialExpires }, stages: tones, isPaused }) {
   const next = time(rotations.flatMap((record) => record.next ?? []).sort()[0]);
   const expiry = time(credentialExpires);
   return (rotations.length > 0 || expiry) && card(
     "rotation",
     [
       "Rotation",
+      isPaused && badge("warning", "paused"),
       h("span.progress", {}, next && muted("next ", next), expiry && muted("credential's expiry ", expiry)),
     ],
-    rotations.map((record) => [stages(record), timeline(record)]),
+    rotations.map((record, index) => [
+      stages(record, tones[index]),
+      record.keptUntil && h("p", {}, `The replaced credential stays valid until ${record.keptUntil}.`),
+      timeline(record),
+    ]),
     rotations.length > 0 && legend(),
   );
 }
@@ -51,8 +56,11 @@ export function generations({ rotations }) {
   );
 }
 
-/** @param {Rotation} record */
-function stages({ stage, stuck, generations }) {
+/**
+ * @param {Rotation} record
+ * @param {Tone} tone That of the stage which has not ended.
+ */
+function stages({ stage, generations }, tone) {
   if (stage === "finished" && generations.length < 2) {
     return h(
       "p",
@@ -64,7 +72,7 @@ function stages({ stage, stuck, generations }) {
   const item = (/** @type {string[]} */ [name, ended], /** @type {number} */ index) => {
     if (index < open) return h("li", { "data-tone": "current" }, ended);
     if (index > open) return h("li", {}, name);
-    return h("li", { "data-tone": stuck ? "stale" : "inProgress", "aria-current": "step" }, name);
+    return h("li", { "data-tone": tone, "aria-current": "step" }, name);
   };
   return h("ol.stages", { "aria-label": "Stages" }, STAGES.map(item));
 }

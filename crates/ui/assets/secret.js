@@ -1,20 +1,19 @@
 // @ts-check
 // One Secret: the findings with their commands, its rotation and its diagram. The evidence opens on request.
 
-/** @import { Assessed, Box, Child, Session, Tone, Trace, Traced } from "./types.d.ts" */
+/** @import { Box, Child, Session, Tone, Traced } from "./types.d.ts" */
 /** @import { Feed } from "./api.js" */
 import { diagram } from "./diagram.js";
 import { h, nodes } from "./dom.js";
 import { consumers, elsewhere, sources, stored } from "./evidence.js";
-import { assess, URGENCY } from "./health.js";
 import {
   badge,
+  badgeOf,
   bar,
   card,
   command,
   count,
   coverage,
-  distinct,
   icon,
   muted,
   notice,
@@ -23,7 +22,6 @@ import {
   prose,
   report,
   ROWS,
-  STANDINGS,
   underWay,
 } from "./parts.js";
 import { generations, rotation } from "./rotation.js";
@@ -32,6 +30,9 @@ import { timeline } from "./timeline.js";
 
 /** The number of findings that are visible at first, so that the diagram stays within reach. */
 const FINDINGS = 4;
+
+/** @type {Tone[]} The order of the segments in the bar of pods. */
+const TONES = ["current", "inProgress", "unknown", "possiblyStale", "behind", "stale"];
 
 /** @type {Partial<Record<Tone, string>>} */
 const MARKS = {
@@ -59,7 +60,7 @@ const MARKS = {
  */
 export function secretPage(feed, view, session) {
   const { namespace, name } = view;
-  const live = feed.isLive && feed.data && !isUnheardOf(feed.data) && feed.data.report;
+  const live = feed.isLive && !feed.data?.isUnheardOf && feed.data;
   const overview = href([], { namespace });
   const absent = notice(
     "search",
@@ -72,20 +73,20 @@ export function secretPage(feed, view, session) {
       "div.heading",
       {},
       h("h1", {}, h("a.muted", { href: overview }, namespace), muted(" / "), prose(name)),
-      live && headline(live),
+      live && [badgeOf(live.headline), live.summary && muted(`${live.summary}.`)],
     ),
-    report(feed, (traced) => isUnheardOf(traced) ? absent : content(assess(traced), view, session)),
+    report(feed, (traced) => traced.isUnheardOf ? absent : content(traced, view, session)),
   ];
 }
 
 /**
- * @param {Assessed} traced
+ * @param {Traced} traced
  * @param {View} view
  * @param {Session} session
  */
 function content(traced, view, session) {
   return [
-    h("div.lead", {}, findings(traced.report), rotation(traced.report)),
+    h("div.lead", {}, findings(traced), rotation(traced)),
     card("path", ["From the store to the pods", progress(traced.links)], diagram(traced, view.expanded)),
     evidence(traced, view, session),
     coverage(traced.report),
@@ -94,7 +95,7 @@ function content(traced, view, session) {
 
 /**
  * The row of the evidence tabs that have content, followed by the cards of the open one.
- * @param {Assessed} traced
+ * @param {Traced} traced
  * @param {View} view
  * @param {Session} session
  */
@@ -106,7 +107,7 @@ function evidence(traced, view, session) {
     { id: "consumers", name: "Consumers", cards: consumers(traced, view.expanded) },
     { id: "source", name: "Source", cards: sources(report, session) },
     { id: "secret", name: "Stored copy", cards: stored(report) },
-    { id: "elsewhere", name: "Copies and references", cards: elsewhere(report) },
+    { id: "elsewhere", name: "Copies and references", cards: elsewhere(traced) },
     { id: "terminal", name: "In a terminal", cards: report.secret && terminal(view, session) },
   ].filter(({ cards }) => nodes(cards).length > 0);
 
@@ -140,37 +141,12 @@ function terminal({ namespace, name }, { connectionFlags, storeFlags }) {
 }
 
 /**
- * Whether the absence of the Secret is all that there is to report, as after a typo.
- * @param {Traced} traced
- */
-function isUnheardOf({ report: { source, consumers, references, findings }, links }) {
-  const missing = links.some((link) => link.part === "secret" && link.label === "missing");
-  return missing && !source && consumers.length + references.length === 0 && findings.length === 1;
-}
-
-/**
- * The badge and the summary of the whole trace. What was not checked is at the end of the page.
- * @param {Trace} trace
- */
-function headline(trace) {
-  const stalled = distinct(trace.underWay).find((change) => change.standing === "stale");
-  if (stalled) return badge("stale", stalled.title);
-
-  const summary = muted(`${trace.result}.`);
-  const isOnlyBehind = trace.standing === "stale" && ownFindings(trace).every(({ tone }) => tone !== "stale");
-  return [
-    isOnlyBehind ? badge("behind", "stale") : badge(trace.standing, STANDINGS[trace.standing]),
-    summary,
-  ];
-}
-
-/**
  * The pods by state, and the workloads and pods that do not work.
  * @param {Box[]} links
  */
 function progress(links) {
   const pods = links.filter((link) => link.part === "pod");
-  const vacant = links.filter((link) => link.value.label === "no pod runs");
+  const vacant = links.filter((link) => link.isVacant);
   const all = [...pods, ...vacant];
   const size = (/** @type {Tone} */ tone) => all.filter((link) => link.tone === tone).length;
   const symptoms = Map.groupBy(pods.flatMap((pod) => pod.health ?? []), ({ label }) => label);
@@ -180,38 +156,17 @@ function progress(links) {
     [...symptoms].map(([label, found]) => badge(found[0].tone, `${number(found.length)} ${label}`)),
     vacant.length > 0 && badge(vacant[0].tone, `${count(vacant.length, "workload")} without pods`),
     `${number(size("current"))} of ${count(pods.length, "pod")} up to date`,
-    bar(URGENCY.map((tone) => [tone, size(tone)]), all.length),
+    bar(TONES.map((tone) => [tone, size(tone)]), all.length),
   );
-}
-
-/**
- * The findings that do not repeat a change under way, from the source to the consumers.
- * @param {Trace} trace
- */
-function ownFindings({ findings, findingStandings, findingDetails }) {
-  /** @type {(index: number) => Tone} */
-  const tone = (index) => {
-    const standing = findingStandings[index];
-    if (standing === "stale" && findingDetails[index].kind === "oldValue") return "behind";
-    return standing === "current" ? "warning" : standing;
-  };
-  return findings.map((finding, index) => ({ ...finding, tone: tone(index) }))
-    .filter((_, index) => findingDetails[index].kind !== "stuckChange");
 }
 
 /**
  * The changes under way, and then the findings. Those that only follow from a change are folded.
- * @param {Trace} trace
+ * @param {Traced} traced
  */
-function findings(trace) {
-  const changes = distinct(trace.underWay);
-  const all = ownFindings(trace).sort((one, other) =>
-    Number(other.tone === "stale") - Number(one.tone === "stale")
-  );
+function findings({ changes, findings: all }) {
   /** @typedef {(typeof all)[number]} Item */
-  const isEffect = (/** @type {Item} */ { tone, fix }) =>
-    tone === "inProgress" || (tone === "behind" && !fix);
-  const shown = all.filter((it) => changes.length === 0 || !isEffect(it)).slice(0, FINDINGS);
+  const shown = all.filter((it) => !it.isEffect).slice(0, FINDINGS);
   const rest = all.filter((it) => !shown.includes(it));
   const problems = rest.filter((it) => it.tone === "stale").length;
 

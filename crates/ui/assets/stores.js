@@ -1,13 +1,13 @@
 // @ts-check
 // The installation as `coffer check` sees it, and every store.
 
-/** @import { Checked, CheckFinding, Child, Severity, StoreRow, Tone } from "./types.d.ts" */
+/** @import { Checked, CheckFinding, Child, Severity, StoreRow, Tone, Warning } from "./types.d.ts" */
 /** @import { Feed } from "./api.js" */
 import { h } from "./dom.js";
-import { toolbar } from "./overview.js";
-import { badge, card, icon, muted, number, prose, report, ROWS, table } from "./parts.js";
+import { secretLink, toolbar } from "./overview.js";
+import { badge, card, icon, muted, number, prose, report, ROWS, table, time } from "./parts.js";
 
-/** The most ExternalSecrets that one finding lists. */
+/** The most ExternalSecrets that one finding lists before it is opened. */
 const OBJECTS = 5;
 
 /** @type {Record<Severity, Tone>} From most to least urgent. */
@@ -42,29 +42,29 @@ export function storesPage(feed, filters, ownNamespace) {
         h("p.muted", {}, "coffer check lists everything, and also tests the webhook."),
       ),
       stores.length > 0 && card("stores", "Stores", storeTable(stores, filters.search)),
-    ]),
+    ], { forbidden: h("p", {}, "Enter a namespace above in which you may list ExternalSecrets.") }),
   ];
 }
 
 /**
- * The warning above a list whose states no operator updates.
- * @param {Feed<{ problem: string | null }>} feed
+ * The warning above a report whose states no operator is known to update.
+ * @param {Feed<{ warning: Warning | null }>} feed
  * @param {string} link The link to the page of the installation.
  */
-export function operatorWarning({ data, isLive }, link) {
-  return isLive && data?.problem && h(
+export function operatorWarning({ data, failure }, link) {
+  return !failure && data?.warning && h(
     "div.banner",
-    { id: "operator", role: "alert" },
-    icon("warning"),
-    h("div", {}, `Warning: ${data.problem}. `, h("a", { href: link }, "Check the installation")),
+    { id: "operator", role: "alert", "data-tone": data.warning.tone },
+    icon(data.warning.tone),
+    h("div", {}, `Warning: ${data.warning.message}. `, h("a", { href: link }, "Check the installation")),
   );
 }
 
 /** @param {CheckFinding} finding */
 function finding({ check, severity, message, remedy, objects = [] }) {
   const tone = TONES[severity];
-  const lines = objects.slice(0, OBJECTS).map(({ namespace, name, message }) =>
-    h("p.muted", {}, prose(`${namespace}/${name}${message ? `: ${message}` : ""}`))
+  const lines = objects.map((object) =>
+    h("p.muted", {}, secretLink(object, object.secret), object.message && prose(`: ${object.message}`))
   );
   return h(
     "li",
@@ -74,8 +74,14 @@ function finding({ check, severity, message, remedy, objects = [] }) {
       "div",
       {},
       h("p", {}, h("strong", {}, PARTS[check] ?? check), ": ", prose(message)),
-      lines,
-      objects.length > OBJECTS && h("p.muted", {}, `and ${number(objects.length - OBJECTS)} more`),
+      lines.slice(0, OBJECTS),
+      lines.length > OBJECTS &&
+        h(
+          "details",
+          {},
+          h("summary", {}, `and ${number(lines.length - OBJECTS)} more`),
+          lines.slice(OBJECTS),
+        ),
       remedy && h("p", {}, h("strong", {}, "Fix: "), prose(remedy)),
     ),
   );
@@ -97,15 +103,16 @@ function storeTable(stores, search) {
   if (found.length === 0) return h("p.muted", {}, "No store matches.");
 
   const rows = found.slice(0, ROWS).map((store) => [
-    badge(TONES[store.severity], stateOf(store)),
+    badge(TONES[store.severity], store.state),
     prose(nameOf(store)),
     store.kind,
     store.provider,
     store.severity !== "ok" && store.message && prose(store.message),
+    time(store.checked) ?? muted("unknown"),
     number(store.externalSecrets),
   ]);
   return [
-    table(["State", "Store", "Kind", "Provider", "Cause", "#ExternalSecrets"], rows),
+    table(["State", "Store", "Kind", "Provider", "Cause", "Checked", "#ExternalSecrets"], rows),
     found.length > ROWS && h("p.muted", {}, `Search to see the other ${number(found.length - ROWS)}.`),
   ];
 }
@@ -113,10 +120,4 @@ function storeTable(stores, search) {
 /** @param {StoreRow} store */
 function nameOf({ namespace, name }) {
   return namespace ? `${namespace}/${name}` : name;
-}
-
-/** @param {StoreRow} store */
-function stateOf({ severity, message }) {
-  if (severity === "ok") return "ready";
-  return message ? "not ready" : "no status";
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // The timeline of a rotation: the last sync, the keys' changes, the pods' starts, and who is still behind.
 
-/** @import { Assessed, Box, Child, Tone, Trace } from "./types.d.ts" */
+/** @import { Box, Child, Tone, Trace, Traced } from "./types.d.ts" */
 import { currentWorkloads } from "./diagram.js";
 import { h } from "./dom.js";
 import { badge, card, count, mono, muted, omitted, some, time } from "./parts.js";
@@ -12,11 +12,12 @@ import { badge, card, count, mono, muted, omitted, some, time } from "./parts.js
 const MOMENTS = 12;
 
 /**
- * @param {Assessed} traced
+ * @param {Traced} traced
  * @param {boolean} expanded Whether each current workload has its own entry.
  */
-export function timeline({ report, links }, expanded) {
-  const [written, groups] = [changes(report), starts({ report, links }, expanded)];
+export function timeline(traced, expanded) {
+  const { report } = traced;
+  const [written, groups] = [changes(report), starts(traced, expanded)];
   const [before, after] = [true, false].map((stale) =>
     groups.slice(0, MOMENTS).filter((it) => it.stale === stale)
   );
@@ -32,7 +33,7 @@ export function timeline({ report, links }, expanded) {
   return moments.length > 0 && card(
     "timeline",
     "Timeline",
-    h("ol.timeline", {}, moments.map(item), present({ report, links })),
+    h("ol.timeline", {}, moments.map(item), present(traced)),
     omitted([...written.slice(MOMENTS), ...groups.slice(MOMENTS)], 0),
   );
 }
@@ -81,7 +82,7 @@ function changes({ secret }) {
 
 /**
  * The pods of one workload and state that started between the same two changes, worst first.
- * @param {Assessed} traced
+ * @param {Traced} traced
  * @param {boolean} expanded
  * @returns {(Moment & { stale: boolean })[]}
  */
@@ -111,7 +112,7 @@ function starts({ report, links }, expanded) {
     return {
       at: first,
       tone,
-      stale: label.endsWith("stale") || label === "held back",
+      stale: tone === "behind" || tone === "possiblyStale",
       text: [
         h("span", {}, `${count(group.length, "pod")} of ${workloads} ${running ? "started" : "created"}`),
         first !== last && muted("the last ", time(last)),
@@ -123,11 +124,11 @@ function starts({ report, links }, expanded) {
 
 /**
  * The timeline's last entry, with the workloads, copies and holders that are not known to have the value.
- * @param {Assessed} traced
+ * @param {Traced} traced
  */
 function present({ report, links }) {
   const workloads = links.filter((link) => link.part === "workload");
-  const behind = Map.groupBy(workloads.filter((link) => link.verdict !== "current"), (link) => link.label);
+  const behind = Map.groupBy(workloads.filter((link) => link.tone !== "current"), (link) => link.label);
   const line = (/** @type {Box[]} */ group) =>
     h("div.line", {}, badge(group[0].tone, group[0].label), some(group.map((link) => link.object)));
   const holders = (report.uncheckedHolders ?? []).filter((it) => !it.acknowledged).map((it) => it.object);

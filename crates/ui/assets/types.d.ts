@@ -30,53 +30,31 @@ export interface Search {
   message: string;
 }
 
-export interface UnderWay {
-  standing: Standing;
-  kind:
-    | "rotationInProgress"
-    | "rotationPaused"
-    | "rotationStuck"
-    | "rotationStalled"
-    | "restartInProgress"
-    | "restartBlocked"
-    | "restartHalted";
-  title: string;
+export interface Change extends State {
   message: string;
-  obstacle: string;
-  failedWorkloads: string[];
   fix: string;
 }
 
-export interface Problem {
-  kind: string;
-  standing: Standing;
-  object: string;
-  since: string;
+export interface Warning {
+  tone: Tone;
+  message: string;
 }
 
 export interface Row {
   namespace: string;
   name: string;
-  verdict: Verdict;
-  certain: boolean;
-  exists: boolean;
-  pods: number;
-  stalePods: number;
-  unknownPods: number;
-  failingPods: number;
-  unreadyPods: number;
-  possiblyStalePods: number;
-  restartingPods: number;
-  updatingPods: number;
-  standing: Standing | null;
-  underWay: UnderWay[];
-  rotation: null | { stage: string; stuck: boolean; generation: number; delivered: string };
-  problems: Problem[];
-  age: null | { key: string; since: string; basis: "store" | "record" | "atLeast" };
+  verdict: State;
+  changes: Change[];
+  findings: { text: string; tone: Tone | null }[];
+  problems: { object: string; since: string; badge: State }[];
   owner: string;
-  sync: string;
-  findings: string[];
-  findingSubjects: ("stuckChange" | "expiringCertificate" | "other" | { object: string })[];
+  sync: State | null;
+  rotation: State | null;
+  rotated: string | null;
+  pods: number;
+  currentPods: number;
+  podsByTone: [Tone, number][];
+  age: null | { key: string; since: string; basis: "store" | "record" | "atLeast" };
 }
 
 export interface Listing {
@@ -90,19 +68,13 @@ export interface Listing {
   columns: string[];
   changing: Row[];
   counts: Record<Standing, number>;
+  groups: (State & { id: Standing })[];
+  needsOperator: boolean;
   total: number;
   matching: number;
   first: number;
   page: number;
   pages: number;
-}
-
-export interface Link {
-  part: Part;
-  object: string;
-  parent: string;
-  verdict: Verdict;
-  label: string;
 }
 
 export interface State {
@@ -111,17 +83,13 @@ export interface State {
 }
 
 /** A link whose tone and label are the more urgent of its two states. */
-export interface Box extends Link, State {
-  value: State;
-  health?: State;
-}
-
-export interface Finding {
-  severity: "problem" | "undetermined" | "warning";
+export interface Box extends State {
   part: Part;
-  message: string;
-  action: string;
-  fix: string;
+  object: string;
+  parent: string;
+  value: State;
+  health: State | null;
+  isVacant: boolean;
 }
 
 export interface Source {
@@ -192,26 +160,27 @@ export interface Lifetimes {
 
 /** An object of the kind Rotation. A new one has no status. */
 export interface ListedRotation {
-  overdue?: boolean;
+  state: string;
+  badge: State;
+  note: string | null;
+  since: string | null;
+  cause: string;
+  warnings: string[];
+  fix: string | null;
   metadata: { namespace: string; name: string };
   status?: Lifetimes & {
-    conditions?: (Condition & { lastTransitionTime?: string })[];
     reason?: string;
     secret?: string;
-    stage?: string;
     valid?: number;
     last?: string;
-    leftovers?: { name: string; overdue: boolean }[];
   };
 }
 
 export interface Rotation {
   next?: string;
   history?: HistoryEntry[];
-  halt?: string;
   stage: string;
-  obstacle?: string;
-  stuck?: boolean;
+  keptUntil?: string;
   holders?: string[];
   verified: number;
   generations: Generation[];
@@ -241,12 +210,6 @@ export interface Trace {
   credentialExpires: string;
   rotations: Rotation[];
   standing: Standing;
-  underWay: UnderWay[];
-  workloads: { name: string; restarting: boolean }[];
-  findings: Finding[];
-  findingStandings: Standing[];
-  findingDetails: { kind: "stuckChange" | "oldValue" | "other" }[];
-  result: string;
   notChecked: string[];
   references: { object: string; namespace: string; usage: string; missing: string }[];
   copies: { object: string; namespace: string; kind: string; verdict: Verdict; message: string }[];
@@ -255,16 +218,23 @@ export interface Trace {
 
 export interface Traced {
   report: Trace;
-  links: Link[];
-}
-
-export interface Assessed extends Traced {
+  headline: State;
+  summary: string | null;
+  isUnheardOf: boolean;
+  isPaused: boolean;
+  needsOperator: boolean;
+  changes: Change[];
+  findings: { tone: Tone; message: string; action: string; fix: string; isEffect: boolean }[];
   links: Box[];
+  /** The state of each of the report's consumers, copies and rotations. */
+  uses: State[];
+  copies: State[];
+  stages: Tone[];
 }
 
 export interface Assessment<Report> {
   report: Report;
-  verdict: Verdict;
+  badge: State;
   notes: string[];
   fix: string;
   states: string[];
@@ -319,7 +289,7 @@ export interface CheckFinding {
   severity: Severity;
   message: string;
   remedy?: string;
-  objects?: { namespace: string; name: string; message?: string }[];
+  objects?: { namespace: string; name: string; secret?: string; message?: string }[];
 }
 
 export interface StoreRow {
@@ -328,6 +298,8 @@ export interface StoreRow {
   name: string;
   provider: string;
   severity: Severity;
+  state: string;
+  checked: string;
   message: string;
   externalSecrets: number;
 }

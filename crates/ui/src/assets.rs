@@ -18,7 +18,6 @@ const FILES: &[(&str, &str)] = embed![
     "dom.js",
     "evidence.js",
     "generations.js",
-    "health.js",
     "icon.svg",
     "index.html",
     "keyboard.js",

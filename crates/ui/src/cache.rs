@@ -1,7 +1,7 @@
 //! Keeps the latest reports, and limits how often they are read, however many pages poll.
 //!
 //! A report is read only when a page requests it. The read continues in the background, so no request waits
-//! for a slow cluster.
+//! for a slow cluster. During an outage nothing is read, and after it every report is due at once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use serde_json::{Value as Json, json};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::connection::Connection;
 use crate::page::Table;
-use crate::{Cause, Reports, Settings, Site, Unavailable};
+use crate::{Cause, Reports, Settings, Site, Unavailable, view};
 
 /// The most reports that are cached or being read.
 const ENTRIES: usize = 16;
@@ -24,12 +25,12 @@ const CONCURRENT: usize = 4;
 /// The least time for which the read of a report occupies one of the [`CONCURRENT`] slots, which limits the rate of
 /// reads.
 const TURN: Duration = Duration::from_secs(1);
-/// The pause after a read is at least this multiple of its duration.
+/// The pause after a read is at least this multiple of the usual duration of one.
 const REST: u32 = 4;
 /// The time for which a request waits for the read that it has started.
 const WAIT: Duration = Duration::from_secs(1);
 /// How much later than expected the next report may be, before the page marks the present one as outdated.
-const GRACE: Duration = Duration::from_secs(10);
+const GRACE: Duration = Duration::from_secs(5);
 
 /// Which report a page requests. It is the key of the cache.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -38,7 +39,7 @@ pub(crate) enum Subject {
     Secret { namespace: String, name: String },
     Rotations { namespace: String },
     Installation { namespace: String },
-    Operator,
+    Operator { namespace: String },
     Keys(Site),
     Audit,
 }
@@ -57,8 +58,12 @@ pub(crate) struct Snapshot {
     pub(crate) version: u64,
     /// The error of the last read.
     pub(crate) failure: Option<Unavailable>,
+    /// When the read of the document began.
     read_at: Duration,
+    /// The duration of the last successful read.
     took: Duration,
+    /// When the document stops counting as live, because its successor should have arrived.
+    expires: Duration,
     /// When the next read may start.
     due: Duration,
     /// The earliest time of the next read if the document is `superseded`, and so is read before it is `due`.
@@ -82,8 +87,7 @@ impl Snapshot {
 
     /// Whether the document may no longer describe the cluster.
     pub(crate) fn is_outdated(&self, now: Duration) -> bool {
-        let late = self.due.saturating_add(self.took * 2 + GRACE) < now;
-        self.document.is_some() && (self.failure.is_some() || late)
+        self.document.is_some() && (self.failure.is_some() || self.expires < now)
     }
 }
 
@@ -91,6 +95,10 @@ pub(crate) struct Cache {
     reports: Arc<dyn Reports>,
     clock: Arc<dyn Clock>,
     refresh: Duration,
+    local: Arc<Connection>,
+    peer: Arc<Connection>,
+    /// Whether the audit reads etcd itself, and so needs no API server.
+    audits_etcd: bool,
     entries: Mutex<HashMap<Subject, watch::Sender<Snapshot>>>,
     turns: Semaphore,
     versions: AtomicU64,
@@ -99,7 +107,11 @@ pub(crate) struct Cache {
 
 impl Cache {
     pub(crate) fn new(settings: &Settings, stop: CancellationToken) -> Arc<Self> {
+        let connect = |site| Connection::new(site, settings.reports.clone(), settings.clock.clone());
         Arc::new(Self {
+            local: connect(Site::Local),
+            peer: connect(Site::Peer),
+            audits_etcd: !settings.session.store_flags.is_empty(),
             reports: settings.reports.clone(),
             clock: settings.clock.clone(),
             refresh: settings.refresh,
@@ -113,10 +125,15 @@ impl Cache {
     /// Returns the state of a report. If a read is due, it starts one, and waits for at most [`WAIT`]. Returns
     /// `None` if too many other reports are being read.
     pub(crate) async fn get(self: &Arc<Self>, subject: Subject) -> Option<Snapshot> {
-        let (entry, starts) = self.claim(&subject)?;
+        let connection = match subject {
+            Subject::Audit if self.audits_etcd => Ok(CancellationToken::new()),
+            Subject::Keys(Site::Peer) => self.peer.check(&self.stop),
+            _ => self.local.check(&self.stop),
+        };
+        let (entry, starts) = self.claim(&subject, connection.as_ref().err())?;
         let mut receiver = entry.subscribe();
-        if starts {
-            let update = self.clone().update(subject, entry.clone());
+        if starts && let Ok(lost) = connection {
+            let update = self.clone().update(subject, entry.clone(), lost);
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(update));
             tokio::select! {
                 _ = receiver.wait_for(|snapshot| !snapshot.reading) => {}
@@ -126,8 +143,13 @@ impl Cache {
         Some(receiver.borrow().clone())
     }
 
-    /// Finds or adds the entry, and returns whether the caller has to start its read.
-    fn claim(&self, subject: &Subject) -> Option<(watch::Sender<Snapshot>, bool)> {
+    /// Finds or adds the entry, and returns whether the caller has to start its read. `outage` is the error of the
+    /// connection that the read needs.
+    fn claim(
+        &self,
+        subject: &Subject,
+        outage: Option<&Unavailable>,
+    ) -> Option<(watch::Sender<Snapshot>, bool)> {
         let mut entries = self.entries.lock();
         let now = self.clock.monotonic();
         if ENTRIES <= entries.len() && !entries.contains_key(subject) {
@@ -139,8 +161,12 @@ impl Cache {
         let entry = entries.entry(subject.clone()).or_default();
         let mut starts = false;
         entry.send_modify(|snapshot| {
-            starts =
-                !snapshot.reading && (snapshot.due <= now || (snapshot.superseded && snapshot.rested <= now));
+            if outage.is_some() {
+                snapshot.failure = outage.cloned();
+                snapshot.due = now;
+            }
+            let is_due = snapshot.due <= now || (snapshot.superseded && snapshot.rested <= now);
+            starts = is_due && !snapshot.reading && outage.is_none();
             snapshot.superseded &= !starts;
             snapshot.reading |= starts;
             snapshot.requested_at = now;
@@ -149,23 +175,32 @@ impl Cache {
     }
 
     /// Reads the console's report on `subject` once one of the concurrent slots (`turns`) is free, stores the result in
-    /// `entry`, and sets the time of the next read.
-    async fn update(self: Arc<Self>, subject: Subject, entry: watch::Sender<Snapshot>) {
+    /// `entry`, and sets the time of the next read. It gives up once the connection is `lost`.
+    async fn update(
+        self: Arc<Self>,
+        subject: Subject,
+        entry: watch::Sender<Snapshot>,
+        lost: CancellationToken,
+    ) {
         let _turn = self.turns.acquire().await;
         let started = self.clock.monotonic();
         // The usual time between two reads, which is longer for the more expensive reports.
         let pause = self.refresh.saturating_mul(match subject {
             Subject::Secret { .. } | Subject::Rotations { .. } | Subject::Keys(_) => 1,
             Subject::Overview { .. } | Subject::Installation { .. } => 2,
-            Subject::Operator => 5,
+            Subject::Operator { .. } => 5,
             Subject::Audit => 10,
         });
-        let result = read(&*self.reports, &subject).await;
+        let Some(result) = lost.run_until_cancelled(read(&*self.reports, &subject)).await else {
+            return entry.send_modify(|snapshot| snapshot.reading = false);
+        };
         let now = self.clock.monotonic();
         let took = now.saturating_sub(started);
-        // The least time until the next read. It grows with the duration of this one, so that a slow report is read
+        // A single slow read has met a hang, and says nothing about the next.
+        let usual = took.min(entry.borrow().took);
+        // The least time until the next read. It grows with the usual duration, so that a slow report is read
         // less often, even if it is `superseded`: known from another report to be out of date.
-        let rest = self.refresh.max(took * REST);
+        let rest = self.refresh.max(usual * REST);
 
         // Store the result. The next read is at `due`, or already at `rested` if the report gets superseded. The last
         // document stays after a failure, unless the report is now forbidden or absent.
@@ -179,8 +214,10 @@ impl Cache {
                     snapshot.document = Some(Arc::new(document));
                     snapshot.failure = None;
                     snapshot.version = self.versions.fetch_add(1, Ordering::Relaxed);
-                    snapshot.read_at = now;
+                    snapshot.read_at = started;
                     snapshot.took = took;
+                    snapshot.expires = started.saturating_add(pause.max(rest) + usual * 3 + GRACE);
+                    snapshot.due = snapshot.due.min(snapshot.expires);
                 }
                 Err(failure) => {
                     match failure.cause {
@@ -212,12 +249,13 @@ async fn read(reports: &dyn Reports, subject: &Subject) -> Result<Document, Unav
     Ok(match subject {
         Subject::Overview { namespace } => Document::Overview(Table::new(reports.listing(namespace).await?)),
         Subject::Secret { namespace, name } => {
-            let trace = reports.trace(namespace, name).await?;
-            Document::Whole(json!({"links": trace.links(), "report": trace}))
+            Document::Whole(view::secret::of(&reports.trace(namespace, name).await?))
         }
         Subject::Rotations { namespace } => Document::Whole(reports.rotations(namespace).await?),
         Subject::Installation { namespace } => Document::Whole(json!(reports.installation(namespace).await?)),
-        Subject::Operator => Document::Whole(json!({"problem": reports.operator_problem().await})),
+        Subject::Operator { namespace } => {
+            Document::Whole(json!({"warning": reports.operator_warning(namespace).await}))
+        }
         Subject::Keys(site) => Document::Whole(json!(reports.keys(*site).await?)),
         Subject::Audit => Document::Whole(json!(reports.audit().await?)),
     })

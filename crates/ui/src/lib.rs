@@ -1,25 +1,27 @@
 //! The read-only console of `coffer ui`: embedded pages, and the reports that they display.
 //!
 //! The binary supplies the [`Reports`], with their verdicts. `guard` admits requests, `routes` dispatches them,
-//! `cache` limits how often the cluster is read, and `page` selects the overview's rows.
+//! `cache` limits how often the cluster is read, and `connection` notices its outages. `page` selects the overview's
+//! rows, and `view` gives each part of a report its colour and label.
 //! Nothing here computes a verdict, sees a Secret's value or writes to a cluster.
 //!
 //! ```
 //! use coffer_keys::Health;
-//! use coffer_inventory::verdict::Verdict;
-//! use coffer_ui::Assessment;
+//! use coffer_ui::{Assessment, Tone};
 //!
-//! // An implementation of `Reports::keys` returns a report with its verdict. Pending is not shown as success.
-//! let assessment = Assessment::new(serde_json::json!({"phase": "Pending"}), Health::Pending);
-//! assert_eq!(assessment.verdict, Verdict::Unknown);
+//! // An implementation of `Reports::audit` returns a report with its verdict. Unknown is not shown as success.
+//! let assessment = Assessment::of_audit(serde_json::json!({}), Health::Unknown, false);
+//! assert_eq!(assessment.badge.tone, Tone::Unknown);
 //! ```
 
 mod assets;
 mod cache;
+mod connection;
 mod guard;
 mod page;
 mod reports;
 mod routes;
+mod view;
 
 use std::io;
 use std::sync::Arc;
@@ -30,7 +32,8 @@ use coffer_types::time::Clock;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-pub use reports::{Assessment, Cause, Reports, Session, Site, Unavailable};
+pub use reports::{Assessment, Cause, Reports, Session, Site, Unavailable, Warning};
+pub use view::{Badge, Tone};
 
 /// The settings of a [`Console`].
 pub struct Settings {

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_trace::{ListedSecret, Listing, Standing};
 use serde_json::{Value as Json, json};
 
+use crate::view::{Badge, row};
+
 /// The number of rows on a page.
 const ROWS: usize = 50;
 /// The most Secrets whose rotations and restarts are shown above the table. Any others have them as findings.
@@ -94,8 +96,9 @@ impl Table {
         // The counts and the changes under way follow the search, but not the filter by verdict.
         let count = |wanted| rows.iter().filter(|it| it.standing == wanted).count();
         let counts = BTreeMap::from_iter(Standing::ALL.iter().map(|it| (it.name(), count(*it))));
-        let changing =
-            Vec::from_iter(rows.iter().copied().filter(|it| !it.under_way.is_empty()).take(CHANGES));
+        let changing = Vec::from_iter(
+            rows.iter().copied().filter(|it| !it.under_way.is_empty()).take(CHANGES).map(row::of),
+        );
 
         rows.retain(|it| selection.verdict.is_none_or(|wanted| it.standing == wanted));
         if let Some(order) = &selection.order {
@@ -106,18 +109,25 @@ impl Table {
         let columns = COLUMNS.iter().filter(|(_, cell)| rows.iter().any(|it| cell(it).is_some()));
         let pages = rows.len().div_ceil(ROWS).max(1);
         let page = selection.page.clamp(1, pages);
+        let shown = rows.chunks(ROWS).nth(page - 1).unwrap_or_default();
         let namespaces: BTreeSet<&str> = secrets.iter().map(|it| it.namespace.as_str()).collect();
 
+        let group = |standing: &Standing| {
+            let Badge { tone, label } = (*standing).into();
+            json!({"id": standing.name(), "tone": tone, "label": label})
+        };
         json!({
             "verdict": verdict,
             "summary": summary,
             "notChecked": not_checked,
             "searched": searched,
-            "secrets": rows.chunks(ROWS).nth(page - 1).unwrap_or_default(),
+            "secrets": Vec::from_iter(shown.iter().copied().map(row::of)),
+            "needsOperator": secrets.iter().any(|it| !it.sync.is_empty()),
             "namespaces": Vec::from_iter(namespaces.into_iter().take(NAMESPACES)),
             "columns": Vec::from_iter(columns.map(|(name, _)| name)),
             "changing": changing,
             "counts": counts,
+            "groups": Vec::from_iter(Standing::ALL.iter().map(group)),
             "total": secrets.len(),
             "matching": rows.len(),
             "first": (page - 1) * ROWS + 1,

@@ -3,19 +3,25 @@
 use async_trait::async_trait;
 use coffer_inventory::verdict::Verdict;
 use coffer_keys::Health;
+use coffer_keys::rotation::report::Verdict as KeysVerdict;
 use coffer_trace::{Listing, Trace};
 use serde::Serialize;
+
+use crate::view::{Badge, Tone};
 
 /// Runs the read-only commands whose reports the console displays.
 #[async_trait]
 pub trait Reports: Send + Sync {
+    /// Sends the API server of `site` a request that costs it nothing. Only [`Cause::Disconnected`] counts as an error.
+    async fn probe(&self, site: Site) -> Result<(), Unavailable>;
+
     /// The report of `coffer trace --all` for `namespace`, or of `coffer trace -A` if that is empty.
     async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable>;
 
     /// The report of `coffer trace secret/NAME`.
     async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable>;
 
-    /// The JSON output of `coffer rotate --status -A`, for one namespace unless that is empty.
+    /// The items of `coffer rotate --status -A`, each with its [`Badge`], for one namespace unless that is empty.
     async fn rotations(&self, _namespace: &str) -> Result<serde_json::Value, Unavailable> {
         let message = "this console has no report on rotations".to_owned();
         Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
@@ -27,9 +33,8 @@ pub trait Reports: Send + Sync {
         Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
     }
 
-    /// A description of what is wrong with the operator, if anything is known. The states in the other reports may then
-    /// be out of date.
-    async fn operator_problem(&self) -> Option<String> {
+    /// Why the states in the other reports may be out of date, unless an operator is known to run for `namespace`.
+    async fn operator_warning(&self, _namespace: &str) -> Option<Warning> {
         None
     }
 
@@ -43,6 +48,15 @@ pub trait Reports: Send + Sync {
 
     /// The report of `coffer audit`.
     async fn audit(&self) -> Result<Assessment, Unavailable>;
+}
+
+/// A message above a report.
+#[derive(Debug, Clone, Serialize)]
+pub struct Warning {
+    /// [`Tone::Warning`] for a known problem, and [`Tone::Unknown`] for a doubt.
+    pub tone: Tone,
+    /// The message, without a final period.
+    pub message: &'static str,
 }
 
 /// One of the two clusters of a disaster-recovery pair.
@@ -61,6 +75,8 @@ pub struct Assessment {
     pub report: serde_json::Value,
     /// The report's verdict, in the terms of a trace.
     pub verdict: Verdict,
+    /// The verdict as the page shows it.
+    pub badge: Badge,
     /// The closing lines of the text output.
     pub notes: Vec<String>,
     /// The command that those lines suggest, or "".
@@ -70,14 +86,37 @@ pub struct Assessment {
 }
 
 impl Assessment {
-    /// Wraps a report on keys or stored data, with the verdict that corresponds to `health` and without notes.
-    pub fn new(report: serde_json::Value, health: Health) -> Self {
+    /// Wraps the report of `coffer keys status`. Its warnings become the notes.
+    pub fn of_keys(report: serde_json::Value, verdict: KeysVerdict) -> Self {
+        let badge = match verdict.health {
+            Health::Failed => Tone::Stale.badge("has a problem"),
+            Health::Unknown => Tone::Unknown.badge("unknown"),
+            Health::Pending => Tone::InProgress.badge("pending"),
+            Health::Healthy if verdict.rotating => Tone::InProgress.badge("in progress"),
+            Health::Healthy if verdict.warnings.is_empty() => Tone::Current.badge("healthy"),
+            Health::Healthy => Tone::Warning.badge("has a warning"),
+        };
+        Self { notes: verdict.warnings, ..Self::new(report, verdict.health, badge) }
+    }
+
+    /// Wraps the report of `coffer audit`, without notes. `is_rotating` says that a healthy key rotation explains all
+    /// its findings.
+    pub fn of_audit(report: serde_json::Value, health: Health, is_rotating: bool) -> Self {
+        match health {
+            Health::Healthy => Self::new(report, health, Tone::Current.badge("no finding")),
+            _ if is_rotating => Self::new(report, Health::Pending, Tone::InProgress.badge("in progress")),
+            Health::Failed => Self::new(report, health, Tone::Stale.badge("not clean")),
+            Health::Pending | Health::Unknown => Self::new(report, health, Tone::Unknown.badge("unknown")),
+        }
+    }
+
+    fn new(report: serde_json::Value, health: Health, badge: Badge) -> Self {
         let verdict = match health {
             Health::Healthy => Verdict::Current,
             Health::Failed => Verdict::Stale,
             _ => Verdict::Unknown,
         };
-        Self { report, verdict, ..Self::default() }
+        Self { report, verdict, badge, ..Self::default() }
     }
 }
 

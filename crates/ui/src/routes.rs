@@ -86,7 +86,7 @@ fn subject(path: &str, query: &Query<'_>) -> Result<Subject, StatusCode> {
         "overview" => Subject::Overview { namespace: query.optional_name("namespace")? },
         "rotations" => Subject::Rotations { namespace: query.optional_name("namespace")? },
         "installation" => Subject::Installation { namespace: query.optional_name("namespace")? },
-        "operator" => Subject::Operator,
+        "operator" => Subject::Operator { namespace: query.optional_name("namespace")? },
         "secret" => Subject::Secret { namespace: query.name("namespace")?, name: query.name("name")? },
         "keys" => Subject::Keys(Site::Local),
         "peer" => Subject::Keys(Site::Peer),

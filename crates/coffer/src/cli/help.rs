@@ -29,7 +29,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
     ("Generators and templates", "operator", "enable-generator-state generator-* template-*"),
     ("Consumers", "trace restart ui monitor", "verify files-read-once kubelet-sync-period"),
     ("Copies and references", "trace", "value-file old-value-file skip-copies ignore-copy reference-table"),
-    ("Waiting", "trace", "wait timeout acknowledge"),
+    ("Waiting", "trace", "wait files-reread timeout acknowledge"),
     ("External stores", "trace ui", "skip-source ambient-credentials source-refresh"),
     ("Stored data", "audit inspect", "etcd-* snapshot data-dir api-server file skip-hash-check"),
     ("Source site", "sync", "source-*"),

@@ -20,7 +20,7 @@ use crate::list::{self, Discovery, Scope, Search, SearchResult};
 use crate::object::Object;
 use crate::pod::Pod;
 use crate::references::{Mention, Push, Reference, Referrer, Usage};
-use crate::secret::Timeline;
+use crate::secret::{Subject, Timeline};
 use crate::workload::Controller;
 
 /// The number of list requests that run at once.
@@ -299,6 +299,11 @@ impl Inventory {
     /// The ExternalSecrets that write a Secret.
     pub fn writers(&self, secret: &ObjectKey) -> &[External] {
         self.externals.get(secret).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The ExternalSecrets that write `subject`, if that is a Secret.
+    pub fn writers_of(&self, subject: &Subject) -> &[External] {
+        if subject.kind == InputKind::Secret { self.writers(&subject.key) } else { &[] }
     }
 
     /// The objects other than pods that refer to the Secret `key`, sorted. `secret` is `None` if it does not exist.

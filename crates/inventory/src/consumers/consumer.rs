@@ -48,12 +48,18 @@ impl Consumer {
         self.state.verdict() < self.verdict && self.evidence == Evidence::Pod
     }
 
+    /// Whether none of the keys is known to reach the pod through this use.
+    pub fn is_unused(&self) -> bool {
+        self.keys.is_empty() && self.certain && self.state == State::Current && self.evidence == Evidence::Pod
+    }
+
     /// The verdict as reports print it, such as `possibly stale` or `failing`.
     pub fn label(&self) -> &'static str {
         match self.verdict {
             _ if self.state == State::Missing => "missing",
             Verdict::Stale if self.is_unhealthy() => "failing",
             Verdict::Unknown if self.is_unhealthy() => "not ready",
+            Verdict::Current if self.is_unused() => "unused",
             verdict => verdict.label(self.certain),
         }
     }

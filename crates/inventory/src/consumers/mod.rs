@@ -10,7 +10,7 @@ mod tests;
 pub mod timing;
 pub mod verify;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_model::annotations::report::{self, ConsumerState};
@@ -97,6 +97,8 @@ pub struct Evaluator<'a, 's> {
     pub uses: Vec<(&'a Pod, &'a Use)>,
     /// The nodes that may still cache a deleted, immutable Secret of this name, because a kubelet stops watching those.
     frozen: BTreeSet<&'a str>,
+    /// The other Secrets and ConfigMaps whose keys can override those of this one. Only [`Self::all`] reads them.
+    layers: BTreeMap<Input, Timeline>,
 }
 
 impl<'a, 's> Evaluator<'a, 's> {
@@ -143,6 +145,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             deleted: false,
             keys: secret.into_iter().flat_map(|secret| secret.periods.keys()).map(String::as_str).collect(),
             frozen,
+            layers: BTreeMap::new(),
             uses: pods
                 .into_iter()
                 .flat_map(|pod| pod.uses_of(kind, &key.name).into_iter().map(move |it| (pod, it)))
@@ -161,9 +164,25 @@ impl<'a, 's> Evaluator<'a, 's> {
                 || Secret::existed(client, self.kind, &self.key, &revisions).await.unwrap_or(true);
         }
 
+        self.read_layers(client).await;
+
         let holders =
             futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
         holders.buffered(CONCURRENT).collect().await
+    }
+
+    /// Reads the objects that follow the Secret in a projected volume or in `envFrom`. One that cannot be read
+    /// overrides nothing.
+    async fn read_layers(&mut self, client: &Client) {
+        let running = self.uses.iter().filter(|(pod, _)| !pod.finished && self.secret.is_some());
+        let inputs =
+            BTreeSet::from_iter(running.flat_map(|(_, usage)| usage.layers()).map(|(input, _)| input));
+        for input in inputs {
+            let key = ObjectKey::new(&self.key.namespace, &input.name);
+            if let Ok(Some(layer)) = Secret::get(client, input.kind, &key).await {
+                self.layers.insert(input, Timeline::new(&layer, &[]));
+            }
+        }
     }
 
     /// Whether the Secret does not exist, and is named only by pods and pod templates that do not need it.
@@ -243,7 +262,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             self.settings.verify && !pod.finished && !pod.ignores(usage) && inferred.state != State::Missing;
         // The variables and files that the spec names can be left over from a Secret that no longer exists.
         let empty = Secret::default();
-        let secret = secret.or_else(|| (!self.used_keys(usage).is_empty()).then_some(&empty));
+        let secret = secret.or_else(|| (!self.used_keys(pod, usage).is_empty()).then_some(&empty));
         match (secret.filter(|_| applies), pod.run(&usage.container)) {
             (Some(secret), Some(Run::Running(_))) => {
                 let container =
@@ -263,7 +282,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         let present = self.present(pod, usage);
         self.secret.is_some_and(|secret| {
             !secret.immutable
-                && self.used_keys(usage).iter().all(|key| present.following(key, secret).certain)
+                && self.used_keys(pod, usage).iter().all(|key| present.following(key, secret).certain)
         })
     }
 
@@ -284,7 +303,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             resource_version: reported.map(|it| it.resource_version.clone()).unwrap_or_default(),
             workload: pod.workload.to_string(),
             container: usage.container.clone(),
-            keys: self.used_keys(usage).into_iter().collect(),
+            keys: self.used_keys(pod, usage).into_iter().collect(),
             needs_restart: finding.state == State::Stale && fixed,
             verdict: finding.verdict(),
             state: finding.state,
@@ -295,8 +314,25 @@ impl<'a, 's> Evaluator<'a, 's> {
         Holder { pod, kind: usage.kind, input: usage.input(), consumer, may_be_cached: false }
     }
 
-    fn used_keys(&self, usage: &Use) -> BTreeSet<String> {
-        usage.bindings(&self.keys, &OtherKeys::new()).into_values().collect()
+    /// The keys that reach `pod` through `usage`.
+    fn used_keys(&self, pod: &Pod, usage: &Use) -> BTreeSet<String> {
+        usage.bindings(&self.keys, &self.overrides(pod, usage)).into_values().collect()
+    }
+
+    /// The keys of later sources that `usage` is known to have received. A key that was added too late has not replaced
+    /// the Secret's value in the container.
+    fn overrides(&self, pod: &Pod, usage: &Use) -> OtherKeys {
+        let present = self.present(pod, usage);
+        let is_updated = usage.kind == UseKind::File && !self.is_fixed(pod, usage);
+        let received = |layer: &Timeline| {
+            let has_arrived = |key: &&String| {
+                let finding = present.following(key, layer);
+                finding.state == State::Current && (finding.certain || is_updated)
+            };
+            layer.keys.iter().filter(has_arrived).cloned().collect()
+        };
+        let known = usage.layers().filter_map(|(input, _)| Some((self.layers.get(&input)?, input)));
+        known.map(|(layer, input)| ((input.kind.resource().plural, input.name), received(layer))).collect()
     }
 
     /// Whether the use keeps the value that it had when it started.
@@ -325,9 +361,10 @@ impl<'a, 's> Evaluator<'a, 's> {
             return Finding::holds_nothing("the pod is not scheduled yet");
         }
         let Some(secret) = self.secret else { return self.without_optional_secret(pod, usage) };
-        if !usage.covered.is_empty() && !self.keys.is_empty() && self.used_keys(usage).is_empty() {
+        let may_be_hidden = !usage.covered.is_empty() || usage.later_parts().next().is_some();
+        if may_be_hidden && !self.keys.is_empty() && self.used_keys(pod, usage).is_empty() {
             return Finding::holds_nothing(
-                "it receives none of the keys, because other mounts cover their files",
+                "it receives none of the keys, because other sources or mounts override them",
             );
         }
 
@@ -335,7 +372,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         let reported =
             pod.reported(usage).filter(|reported| self.report_decides(reported, pod, usage, secret));
         let finding = match reported {
-            Some(reported) => self.by_report(reported, usage, secret),
+            Some(reported) => self.by_report(reported, pod, usage, secret),
             None => self.by_time(pod, usage, secret),
         };
         if finding.verdict() == Verdict::Stale {
@@ -407,13 +444,14 @@ impl<'a, 's> Evaluator<'a, 's> {
         let is_running = matches!(pod.run(&usage.container), Some(Run::Running(_)));
         is_running
             && reported.state == ConsumerState::Stale
-            && self.by_report(reported, usage, secret).state == State::Stale
+            && self.by_report(reported, pod, usage, secret).state == State::Stale
     }
 
     /// The finding from the resource version that Coffer's node reports to have delivered.
-    fn by_report(&self, reported: &report::Consumer, usage: &Use, secret: &Timeline) -> Finding {
+    fn by_report(&self, reported: &report::Consumer, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
         let version = &reported.resource_version;
-        let changed = secret.changed_since.get(version).map(|keys| !keys.is_disjoint(&self.used_keys(usage)));
+        let changed =
+            secret.changed_since.get(version).map(|keys| !keys.is_disjoint(&self.used_keys(pod, usage)));
         let message = match reported.message.as_str() {
             "" => format!("the node delivered resourceVersion {version}"),
             message => message.to_owned(),
@@ -465,7 +503,8 @@ impl<'a, 's> Evaluator<'a, 's> {
         let volume_lag = present.volume_lag.filter(|_| usage.kind != UseKind::Environment);
         let start = |at| Read { at, volume_lag, ..present };
         let worst = |verdict: &dyn Fn(&str) -> Finding| {
-            let worst = self.used_keys(usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
+            let worst =
+                self.used_keys(pod, usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
             worst.unwrap_or_else(|| Finding::holds_nothing("it receives none of the keys"))
         };
 

@@ -317,3 +317,38 @@ fn a_file_under_another_mount_does_not_reach_the_container() {
         assert_eq!(Vec::from_iter(bindings.into_values()), expected, "{containers:?}");
     }
 }
+
+#[test]
+fn a_key_that_a_later_projected_source_overrides_is_unused() {
+    let timeline = |at, data| Timeline::new(&serde_json::from_value(version(at, data)).unwrap(), &[]);
+    let secret = timeline(200, json!({"a": NEW}));
+    let own = json!({"secret": {"name": "s"}});
+    let whole = json!({"secret": {"name": "t"}});
+    let optional = json!({"secret": {"name": "t", "optional": true, "items": [{"key": "a", "path": "a"}]}});
+
+    // The pod starts at 100. Each case has the time at which the other Secret got its key.
+    for (sources, key, added, files_read_once, expected) in [
+        ([&own, &whole], "a", 50, false, "unused"),
+        ([&own, &whole], "a", 50, true, "unused"),
+        ([&own, &optional], "a", 50, true, "unused"),
+        ([&own, &whole], "a", 150, false, "unused"),
+        ([&own, &whole], "a", 150, true, "possibly stale"),
+        ([&own, &whole], "a", NOW, false, "presumed current"),
+        ([&own, &whole], "b", 50, true, "possibly stale"),
+        ([&whole, &own], "a", 50, true, "possibly stale"),
+    ] {
+        let mut pod = pod("file", 100, 100);
+        pod["spec"]["volumes"] = json!([{"name": "v", "projected": {"sources": sources}}]);
+        let mut inventory = Inventory::default();
+        inventory.now = Timestamp::from_second(NOW).unwrap();
+        inventory.add(&PODS, &serde_json::from_value(pod).unwrap());
+
+        let clock = SystemClock::new();
+        let caches = NodeCaches::default();
+        let settings = Settings { files_read_once, ..settings(&clock, &caches) };
+        let mut evaluator = Evaluator::new(&inventory, settings, &ObjectKey::new("", "s"), Some(&secret));
+        evaluator.layers.insert(Input::new(InputKind::Secret, "t"), timeline(added, json!({key: OLD})));
+        let consumer = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1).consumer;
+        assert_eq!(consumer.label(), expected, "{sources:?}, {key} at {added}, {files_read_once}");
+    }
+}

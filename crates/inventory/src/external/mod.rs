@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::annotations::optional::OPTIONAL;
-use coffer_model::eso::external_secret::{Find, IMMUTABLE_KEPT, RemoteRef, SourceRef, Spec};
+use coffer_model::annotations::{SOURCE_VERSIONS, rotation};
+use coffer_model::eso::external_secret::{Find, RemoteRef, SourceRef, Spec};
 use coffer_model::eso::{self, Condition, DecodeError, store};
 use coffer_model::json::{filled, members, string};
 use coffer_model::{ObjectRef, tree};
@@ -35,6 +35,8 @@ pub struct External {
     pub source: Source,
     /// Whether others may write keys of the same Secret.
     merges: bool,
+    /// Whether it declares that every program reads its mounted files again.
+    pub rereads_files: bool,
     /// The resolver's validated form of the object, for comparisons. Of the labels and annotations, it keeps only
     /// the list of optional entries.
     pub checked: ExternalSecret,
@@ -161,7 +163,11 @@ impl External {
         let status = &checked.status;
         let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
         let reference = object.reference(kinds::EXTERNAL_SECRETS.kind);
+        let annotations = members(&metadata.annotations);
+        let annotations =
+            annotations.map(|(name, value)| (name.to_string(), string(value).to_owned())).collect();
         let source = Source {
+            paused: rotation::is_paused(&annotations),
             external_secret: reference.to_string(),
             entries,
             store: store.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -175,7 +181,8 @@ impl External {
             ..Source::default()
         };
         let merges = policy.is_some_and(CreationPolicy::keeps_foreign_keys);
-        Some((target, Self { object: reference, store, source, merges, checked, unpinned }))
+        let rereads_files = rotation::rereads_files(&annotations);
+        Some((target, Self { object: reference, store, source, merges, rereads_files, checked, unpinned }))
     }
 
     pub fn is_overdue(&self, now: Timestamp) -> bool {
@@ -199,14 +206,9 @@ impl External {
         ready.last_transition_time.parse().ok().map(Timestamp::as_second)
     }
 
-    /// Whether the operator reports that the immutable target lacks the store's present values. A target with
-    /// generated values does not count, because those are meant to stay.
+    /// See [`compare::is_frozen`].
     pub fn is_frozen(&self) -> bool {
-        let is_random = |spec: &spec::Spec| {
-            spec.target.template.as_deref().is_some_and(|it| spec::calls_random_function(it, None))
-        };
-        self.source.message.starts_with(IMMUTABLE_KEPT)
-            && self.checked.spec.as_deref().is_ok_and(|spec| !spec.has_generators() && !is_random(spec))
+        compare::is_frozen(&self.checked)
     }
 
     /// Whether somebody has changed what this ExternalSecret wrote to `secret`. If others may write keys of the
@@ -349,6 +351,7 @@ pub fn origin(namespace: &str, kind: &str, name: &str) -> Option<ObjectRef> {
 
 #[cfg(test)]
 mod tests {
+    use coffer_model::eso::external_secret::IMMUTABLE_KEPT;
     use serde_json::json;
 
     use super::*;

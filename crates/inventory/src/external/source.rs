@@ -20,6 +20,9 @@ pub struct Source {
     pub entries: Vec<Entry>,
     /// Whether its Ready condition is true.
     pub ready: bool,
+    /// Whether the annotation `coffer.dev/paused` stops its refreshes.
+    #[serde(skip)]
+    pub paused: bool,
     /// The reason of that condition.
     pub reason: String,
     /// The message of that condition.

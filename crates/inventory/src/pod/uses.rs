@@ -132,6 +132,13 @@ impl Part {
         }
     }
 
+    /// Whether the key that it takes is known to exist.
+    fn is_among(&self, others: &OtherKeys) -> bool {
+        let keys =
+            self.from.as_ref().and_then(|(resource, name)| others.get(&(resource.plural, name.clone())));
+        keys.zip(self.key.as_ref()).is_some_and(|(keys, key)| keys.contains(key))
+    }
+
     /// The name of the object that it comes from, if that is of this `kind`.
     fn name_of(&self, kind: InputKind) -> Option<&str> {
         self.from.as_ref().filter(|(resource, _)| *resource == kind.resource()).map(|(_, name)| name.as_str())
@@ -287,6 +294,7 @@ impl Use {
                     bound.extend(keys.map(|key| (prefixed(&key), key)));
                 }
                 (Some(_), _) if !part.optional => drop(bound.remove(&part.target)),
+                (Some(_), _) if part.is_among(others) => drop(bound.remove(&part.target)),
                 (None, Some((resource, name))) => {
                     for key in others.get(&(resource.plural, name.clone())).into_iter().flatten() {
                         bound.remove(&prefixed(key));

@@ -11,10 +11,8 @@ pub enum Question {
     Delivered,
     /// Does the rotation end successfully? `--wait` asks this repeatedly, once the operator has accepted any request.
     Finishes,
-    /// Has the rotation ended successfully by now? `--status` asks this about a single ExternalSecret.
-    Finished,
-    /// Is the Ready condition true? `--status` asks this about each item of a list. It is the only question that a
-    /// status read from a Rotation object can answer.
+    /// Is the Ready condition true? `--status` asks this. It is the only question that a status read from a Rotation
+    /// object can answer.
     Ready,
     /// Could an emergency rotation run now? `--emergency --dry-run` asks this.
     EmergencyPossible,
@@ -46,7 +44,6 @@ impl Status {
         match question {
             Question::Ready => Some(is_ready),
             Question::EmergencyPossible => Some(is_emergency_possible),
-            Question::Finished => Some(is_finished && (is_ready || reason == Reason::EmergencyImpossible)),
             Question::Delivered => Some(!leaves_valid && reason != Reason::WorkloadFailed),
             Question::Finishes if is_stuck => Some(false),
             Question::Finishes => is_finished.then_some(!leaves_valid && !is_broken),
@@ -56,6 +53,30 @@ impl Status {
     /// Returns why the last emergency rotation may have left a leaked credential valid, if it has.
     pub fn shortfall(&self) -> Option<&Shortfall> {
         self.detail.shortfall.as_ref()
+    }
+
+    /// Whether the annotation `coffer.dev/paused` is the reason of the conditions.
+    pub fn is_paused(&self) -> bool {
+        self.has_reason(&[Reason::Paused])
+    }
+
+    /// Whether all is well, and a replaced credential stays valid until a date.
+    pub fn is_keeping(&self) -> bool {
+        self.has_reason(&[Reason::Keeping])
+    }
+
+    /// Whether a workload has failed with the new value, so that no other is restarted.
+    pub fn is_halted(&self) -> bool {
+        self.has_reason(&[Reason::WorkloadFailed])
+    }
+
+    /// Whether the Ready condition of the ExternalSecret has the cause of the trouble.
+    pub fn is_explained_by_owner(&self) -> bool {
+        self.has_reason(&[Reason::RefreshFailed, Reason::LoginRejected, Reason::CredentialExpired])
+    }
+
+    fn has_reason(&self, reasons: &[Reason]) -> bool {
+        reasons.iter().any(|reason| self.reason == format!("{reason:?}"))
     }
 
     /// Whether a person has to act, which is the value of the metric `coffer_rotation_stuck`. A paused rotation does

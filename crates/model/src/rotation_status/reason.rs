@@ -213,27 +213,27 @@ mod tests {
         }
     }
 
-    /// Each expected string has one character per question, in the order Delivered, Finishes, Finished, Ready and
+    /// Each expected string has one character per question, in the order Delivered, Finishes, Ready and
     /// EmergencyPossible. It is the exit code, or `-` if the command keeps waiting.
     #[test]
     fn each_mode_of_the_command_has_its_exit_code() {
         use Question::*;
         let until = "2027-01-09T00:00:00Z";
         for (record, failure, expected) in [
-            (json!({"stage": "finished"}), "", "00000"),
-            (json!({"stage": "rolling"}), "", "0-110"),
-            (json!({"stage": "rolling", "stuck": true}), "", "01110"),
-            (json!({"stage": "rolling", "stuck": true, "halt": "a"}), "", "11110"),
-            (json!({"stage": "finished"}), REJECTED, "01110"),
-            (json!({"stage": "finished", "unconfirmed": ["a"]}), "", "11110"),
-            (json!({"stage": "retiring", "keptUntil": until, "keepFor": 60}), "", "0-100"),
-            (json!({"stage": "finished", "keptUntil": until}), "", "00000"),
-            (json!({"stage": "finished", "emergencyObstacle": {"leftover": "a"}}), "", "00011"),
+            (json!({"stage": "finished"}), "", "0000"),
+            (json!({"stage": "rolling"}), "", "0-10"),
+            (json!({"stage": "rolling", "stuck": true}), "", "0110"),
+            (json!({"stage": "rolling", "stuck": true, "halt": "a"}), "", "1110"),
+            (json!({"stage": "finished"}), REJECTED, "0110"),
+            (json!({"stage": "finished", "unconfirmed": ["a"]}), "", "1110"),
+            (json!({"stage": "retiring", "keptUntil": until, "keepFor": 60}), "", "0-00"),
+            (json!({"stage": "finished", "keptUntil": until}), "", "0000"),
+            (json!({"stage": "finished", "emergencyObstacle": {"leftover": "a"}}), "", "0011"),
         ] {
             let status = status(record.clone(), failure);
             let code = |question| status.answer(question).map_or("-", |it| if it { "0" } else { "1" });
             assert_eq!(
-                [Delivered, Finishes, Finished, Ready, EmergencyPossible].map(code).concat(),
+                [Delivered, Finishes, Ready, EmergencyPossible].map(code).concat(),
                 expected,
                 "{record}"
             );

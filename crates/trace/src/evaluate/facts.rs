@@ -12,7 +12,7 @@ use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::references::{Reference, Referrer, Usage};
 use coffer_inventory::secret::{Owner, Subject, Timeline};
-use coffer_inventory::verdict::Verdict;
+use coffer_inventory::verdict::{Evidence, State, Verdict};
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
 use coffer_restart::Action;
@@ -319,6 +319,19 @@ impl Trace {
     /// Returns the consumers whose use of the Secret has this `kind`, such as a variable or a file.
     pub fn consumers_of(&self, kind: UseKind) -> impl Iterator<Item = &Consumer> {
         self.consumers.iter().filter(move |consumer| consumer.kind == kind)
+    }
+
+    /// [`Consumer::label`], or "in progress" for a use that a restart or the kubelet is about to update.
+    pub fn label_of(&self, consumer: &Consumer) -> &'static str {
+        if self.is_updating(consumer) { Standing::InProgress.label() } else { consumer.label() }
+    }
+
+    /// Whether a restart or the kubelet is about to give `consumer` the current value.
+    pub fn is_updating(&self, consumer: &Consumer) -> bool {
+        match consumer.state {
+            State::Stale => self.workloads.iter().any(|it| it.restarting && it.name == consumer.workload),
+            state => state == State::Unknown && consumer.evidence == Evidence::SyncPeriod,
+        }
     }
 
     /// Whether `--verify`, which reads the values in containers, could settle a doubt: a consumer is unknown or

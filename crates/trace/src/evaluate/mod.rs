@@ -3,7 +3,6 @@
 mod cause;
 pub(crate) mod facts;
 pub(crate) mod judge;
-pub(crate) mod links;
 pub(crate) mod problem;
 mod remedy;
 pub(crate) mod totals;

@@ -1,5 +1,6 @@
 //! What a person has to do about a listed Secret. Pure.
 
+use coffer_inventory::external::External;
 use coffer_inventory::{kinds, text};
 use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
@@ -106,13 +107,19 @@ impl Problem {
 
     /// Sets `fix` to the command that fixes or examines the problem. A restart is advised only with `may_restart`,
     /// since it could otherwise spread a bad value or disturb another restart.
-    pub(crate) fn advise(&mut self, key: &ObjectKey, may_restart: bool, options: &Options) {
+    pub(crate) fn advise(
+        &mut self,
+        key: &ObjectKey,
+        writers: &[External],
+        may_restart: bool,
+        options: &Options,
+    ) {
         let secret = format!("secret/{}", key.name);
         let (kind, name) = self.subject.as_ref().map_or(("", ""), |it| (&*it.kind, &*it.name));
         let is_restartable = kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == kind);
 
         let mut arguments = vec![secret.as_str()];
-        if options.files_read_once {
+        if options.are_files_read_once(writers) {
             arguments.push("--files-read-once");
         }
         if options.verify {

@@ -64,6 +64,14 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
+    /// Whether the change is a rotation, and not only a restart.
+    pub fn is_rotation(self) -> bool {
+        matches!(
+            self,
+            Self::RotationInProgress | Self::RotationPaused | Self::RotationStuck | Self::RotationStalled
+        )
+    }
+
     fn title(self) -> &'static str {
         match self {
             Self::RotationInProgress => "rotation in progress",

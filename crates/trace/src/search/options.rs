@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coffer_http::{Proxies, SystemNetwork};
 use coffer_inventory::consumers::settings::{ContentObserver, KUBELET_SYNC_PERIOD, Settings};
+use coffer_inventory::external::External;
 use coffer_inventory::recent::RecentReads;
 use coffer_inventory::text;
 use coffer_providers::contract::{Ambient, StaticEnvironment};
@@ -27,6 +28,17 @@ pub(crate) type Departed = BTreeMap<ObjectKey, BTreeSet<String>>;
 
 /// A callback that receives the number of Secrets that are done, and their total number.
 pub type ProgressListener = Arc<dyn Fn(u64, u64) + Send + Sync>;
+
+/// When programs are assumed to read their mounted files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileReads {
+    /// They read a file again after the kubelet has updated it.
+    Repeated,
+    /// They read it only when they start.
+    Once,
+    /// They read it only when they start, unless each ExternalSecret that writes it has `coffer.dev/files-reread`.
+    AsAnnotated,
+}
 
 /// The settings of a trace.
 #[derive(Clone)]
@@ -64,8 +76,8 @@ pub struct Options {
     pub annotation_passes_old_values: bool,
     /// The copies that do not count towards the verdict, even if they are stale.
     pub ignored_copies: Vec<Acknowledgement>,
-    /// Whether processes are assumed to read mounted files only when they start.
-    pub files_read_once: bool,
+    /// When programs are assumed to read their mounted files.
+    pub file_reads: FileReads,
     /// How long a container without a readiness probe must have run before its pod counts as ready.
     pub probation: Duration,
     /// The names of the Secrets that are known to have existed, so that their absence is not excused as optional.
@@ -116,7 +128,7 @@ impl Options {
             acknowledged: Vec::new(),
             annotation_passes_old_values: false,
             ignored_copies: Vec::new(),
-            files_read_once: false,
+            file_reads: FileReads::Repeated,
             probation: Duration::ZERO,
             awaited: Vec::new(),
             kubelet_sync_period: KUBELET_SYNC_PERIOD,
@@ -152,12 +164,21 @@ impl Options {
         text::command(program, &self.connection_flags, namespace, arguments)
     }
 
-    /// The part of these options that decides which value a pod holds.
-    pub(crate) fn for_consumers(&self) -> Settings<'_> {
+    /// Whether the files of an object with these `writers` are assumed to be read only at a program's start.
+    pub(crate) fn are_files_read_once(&self, writers: &[External]) -> bool {
+        match self.file_reads {
+            FileReads::Repeated => false,
+            FileReads::Once => true,
+            FileReads::AsAnnotated => writers.is_empty() || writers.iter().any(|it| !it.rereads_files),
+        }
+    }
+
+    /// The part of these options that decides which value a pod holds of an object with these `writers`.
+    pub(crate) fn for_consumers(&self, writers: &[External]) -> Settings<'_> {
         Settings {
             clock: &*self.clock,
             verify: self.verify,
-            files_read_once: self.files_read_once,
+            files_read_once: self.are_files_read_once(writers),
             kubelet_sync_period: self.kubelet_sync_period,
             awaited: &self.awaited,
             node_caches: &self.copies.node_caches,
@@ -169,7 +190,7 @@ impl Options {
     pub fn for_restarts(&self) -> coffer_restart::Options {
         let mut options = coffer_restart::Options::new(self.clock.clone());
         options.verify = self.verify;
-        options.files_read_once = self.files_read_once;
+        options.files_read_once = self.are_files_read_once(&[]);
         options.kubelet_sync_period = self.kubelet_sync_period;
         options.awaited.clone_from(&self.awaited);
         options.is_rotation = self.rotation_start.is_some();

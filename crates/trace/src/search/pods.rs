@@ -7,7 +7,7 @@
 //! |---|---|
 //! | any, in a pod that has succeeded or failed | always |
 //! | a variable or a `subPath` mount, in a running container | if the container started after the change, even in an older pod; a terminating pod still counts |
-//! | a mounted file, with `files_read_once` | likewise |
+//! | a mounted file, if programs read it only at their start | likewise |
 //! | a mounted file otherwise | two sync periods of the kubelet after the change |
 //! | any, in an init container that has finished | if it started after the change, because it may have passed the value on |
 //! | a variable, in a container that is not running | always, because it is read at the next start |
@@ -58,8 +58,8 @@ impl<'a> PodSearch<'a, '_> {
             options.copies.node_caches.note(subject, inventory);
         }
 
-        let mut evaluator =
-            Evaluator::of(subject.kind, inventory, options.for_consumers(), &subject.key, timeline);
+        let settings = options.for_consumers(inventory.writers_of(subject));
+        let mut evaluator = Evaluator::of(subject.kind, inventory, settings, &subject.key, timeline);
         evaluator.unreadable = subject.unreadable;
         let is_dispensable = evaluator.is_dispensable(referrers);
         let uses = evaluator.all(client, subject.secret.as_ref()).await;

@@ -32,6 +32,8 @@ struct Cluster {
     failure: Mutex<Option<Cause>>,
     /// A test locks it for writing to make all reads hang.
     gate: RwLock<()>,
+    /// The same for the probes.
+    probe_gate: RwLock<()>,
 }
 
 impl Cluster {
@@ -47,6 +49,11 @@ impl Cluster {
 
 #[async_trait]
 impl Reports for Cluster {
+    async fn probe(&self, _: Site) -> Result<(), Unavailable> {
+        drop(self.probe_gate.read().await);
+        Ok(())
+    }
+
     async fn listing(&self, _: &str) -> Result<Listing, Unavailable> {
         let mut listing = Listing::default();
         listing.secrets.clone_from(&self.rows);

@@ -1,5 +1,6 @@
 //! How often the cluster is read, and what is shown when that fails.
 
+use coffer_types::time::Clock as _;
 use serde_json::json;
 
 use super::*;
@@ -14,14 +15,28 @@ impl Running {
         json!([response["data"].is_object(), response["outdated"], response["failure"]["cause"]])
     }
 
-    /// Requests a report whose read hangs, and lets the request's wait expire.
-    async fn abandon(&self, path: &str) {
+    /// Polls once a second as a page does, and returns after how many seconds it shows `is_live`.
+    async fn seconds_until(&self, is_live: bool) -> u64 {
+        let start = self.clock.monotonic();
+        while self.poll().await != is_live {}
+        (self.clock.monotonic() - start).as_secs()
+    }
+
+    /// Lets a second pass, and returns whether the overview is live.
+    async fn poll(&self) -> bool {
+        self.clock.advance(Duration::from_secs(1));
+        let response = self.abandon("/api/overview").await;
+        response["data"].is_object() && response["outdated"] == false
+    }
+
+    /// Requests a report whose read may hang, and lets the request's wait expire.
+    async fn abandon(&self, path: &str) -> Value {
         let request = self.get(path);
         tokio::pin!(request);
         loop {
             tokio::select! {
-                response = &mut request => return assert_eq!(response.status, 200),
-                () = tokio::task::yield_now() => self.clock.advance(Duration::from_millis(100)),
+                response = &mut request => return serde_json::from_str(&response.body).expect("JSON"),
+                () = tokio::task::yield_now() => self.clock.advance(Duration::from_millis(20)),
             }
         }
     }
@@ -70,6 +85,31 @@ async fn a_cluster_that_hangs_outdates_its_report_and_gets_few_requests() {
     }
     assert_eq!(console.get(&format!("{DB}16")).await.status, 429);
     assert_eq!(console.reads(), 1 + 4);
+}
+
+#[tokio::test]
+async fn live_ends_and_returns_within_15_seconds_of_each_hang_however_long() {
+    // If only its storage hangs, the API server still responds to the probes.
+    for is_whole_server in [true, false] {
+        let console = Running::start(Vec::new()).await;
+        console.seconds_until(true).await;
+        for seconds in [24, 60, 3600, 20] {
+            let reads = console.cluster.gate.write().await;
+            let probes = console.cluster.probe_gate.try_write().ok().filter(|_| is_whole_server);
+            let noticed = console.seconds_until(false).await;
+            assert!(noticed <= 15, "a hang of {seconds} s was noticed after {noticed} s");
+            for _ in 0..4 {
+                console.clock.advance(Duration::from_secs(seconds / 4));
+                assert!(!console.poll().await);
+            }
+
+            drop((reads, probes));
+            let recovered = console.seconds_until(true).await;
+            assert!(recovered <= 15, "a hang of {seconds} s was over after {recovered} s");
+            let age = console.abandon("/api/overview").await["age"].as_u64();
+            assert!(age <= Some(15), "a report of {age:?} s is live");
+        }
+    }
 }
 
 #[tokio::test]

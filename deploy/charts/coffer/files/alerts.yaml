@@ -246,6 +246,7 @@ groups:
           description: |-
             Run `coffer trace -A`, which lists them all, and look for a common cause, such as a store that is down.
             If so many are normal for your cluster, raise `monitor.extraArgs.max-secrets`, which defaults to 1,000.
+      # A monitor that has restarted knows only that the pods are possibly stale, so the alert remembers it.
       - alert: CofferRotationUnfinished
         expr: >-
           max by (namespace, secret) (label_replace(
@@ -254,6 +255,12 @@ groups:
           and on (namespace, exported_namespace, secret)
           max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="stale"}[1h])),
           "namespace", "$1", "exported_namespace", "(.+)")) > 0
+          or (max by (namespace, secret) (max_over_time(ALERTS{alertname="CofferRotationUnfinished"}[5m]))
+          and on (namespace, secret) label_replace(
+          coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="possiblyStale"},
+          "namespace", "$1", "exported_namespace", "(.+)"))
+          or (max by (namespace, secret) (max_over_time(ALERTS{alertname="CofferRotationUnfinished"}[5m]))
+          unless on () coffer_monitor_complete{job="coffer-monitor-metrics"} == 1)
         for: 1h
         labels: {severity: warning}
         annotations:

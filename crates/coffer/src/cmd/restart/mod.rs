@@ -94,7 +94,11 @@ fn print_status(global: &Global, changes: &[Change], with_namespace: bool) -> Re
         format => print::document(&serde_json::json!({"items": changes}), format)?,
     })?;
     let needs_person = changes.iter().any(|change| change.phase.needs_person());
-    let verdict = if needs_person { Verdict::Stale } else { Verdict::Current };
+    let verdict = match (needs_person, changes.iter().any(|change| change.unattended)) {
+        (true, _) => Verdict::Stale,
+        (false, true) => Verdict::Unknown,
+        (false, false) => Verdict::Current,
+    };
     Ok(verdict.into())
 }
 

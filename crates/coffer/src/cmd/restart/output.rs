@@ -58,6 +58,7 @@ pub(crate) fn changes(changes: &[Change], with_namespace: bool, paint: Paint) ->
         let lead = match change.phase {
             _ if change.fix.is_empty() => return text,
             Phase::Halted => "If the value is right, go on with",
+            _ if change.unattended => "No command or restarter has acted for five minutes. To go on, run",
             _ => "To go on now, run",
         };
         text + &format!("  {lead}: {}\n", printable(&change.fix))

@@ -72,12 +72,11 @@ fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<
     let rotation = &progress.rotation;
     let secret = quote(&format!("secret/{}", rotation.target));
     // The command with which a user checks that nobody holds an old value, before revoking it by hand.
-    let trace = subject
-        .command("trace", &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"));
+    let trace = subject.command("trace", &format!("{secret} --wait --verify --old-value-file FILE"));
 
     Some(match outcome {
         // `Left` means that rotation was turned off, and its last credential has ended.
-        Outcome::Finished | Outcome::Delivered | Outcome::Left | Outcome::Unfinished => return None,
+        Outcome::Finished | Outcome::Delivered | Outcome::Left | Outcome::AtRest(_) | Outcome::Unfinished => return None,
         Outcome::Stuck => Failure::problem("the rotation cannot go on by itself"),
         // A restarted workload has failed with the new value, so the other restarts have stopped.
         Outcome::Halted { needs_eviction } => {

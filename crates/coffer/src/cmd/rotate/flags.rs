@@ -17,8 +17,9 @@ use crate::flags::go_duration;
     It revokes what AccessKey, DatabaseLogin and HttpCredential have issued,\n\
     leases of VaultDynamicSecret, Grafana tokens and GitLab deploy tokens. For a value in a\n\
     store, change it there first, and revoke the old one yourself after --wait has succeeded.\n\n\
-    Exit codes: 0 the new value is delivered or, with --wait or --status, nobody holds an earlier one,\n\
-    1 the rotation has halted or is unfinished, 4 there was no new value, 124 timed out.")]
+    Exit codes: 0 the new value is delivered, with --wait nobody holds an earlier one, and with --status\n\
+    the Rotation is ready; 1 the rotation has halted or is unfinished; 4 there was no new value, or\n\
+    --status has found no operator; 124 timed out.")]
 pub(crate) struct Rotate {
     /// The ExternalSecret, or secret/NAME for the one that writes this Secret
     #[arg(value_name = "es/NAME", required_unless_present = "status", num_args = 1..=2)]

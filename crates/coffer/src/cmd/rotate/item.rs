@@ -1,12 +1,15 @@
-//! One row of the list of rotations.
+//! One row of the list of rotations, with the verdict that the command and the console show.
 
-use coffer_model::rotation_status::{STALLED, Status};
+use coffer_model::rotation_status::{Question, STALLED, Status};
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 use serde::Serialize;
 
+use crate::exit::Exit;
+
 /// How many seconds a due rotation may take to begin before it counts as overdue.
 const GRACE_SECONDS: i64 = 300;
+pub(super) const OVERDUE: &str = "its rotation is overdue; check that the operator is running";
 
 /// One ExternalSecret's row in the list of rotations.
 #[derive(Serialize)]
@@ -14,7 +17,11 @@ pub(crate) struct Item {
     pub(crate) metadata: Name,
     pub(crate) status: Status,
     /// Whether the next rotation is late although the status is Ready, as happens if the operator has stopped.
-    pub(super) overdue: bool,
+    pub(crate) overdue: bool,
+    pub(crate) state: State,
+    /// What the store, the issuer or the operator has said about a rotation that is not ready, or "". A Rotation omits
+    /// it, because its readers may lack the permission to see it.
+    pub(crate) cause: String,
 }
 
 #[derive(Serialize)]
@@ -23,23 +30,68 @@ pub(crate) struct Name {
     pub(crate) name: String,
 }
 
+/// The verdict on a rotation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum State {
+    Ready,
+    InProgress,
+    Paused,
+    /// A person has to act.
+    Stalled,
+    /// The rotation has no status, or no operator updates it.
+    Unknown,
+}
+
 impl Item {
-    pub(super) fn new(ObjectKey { namespace, name }: ObjectKey, status: Status, now: Timestamp) -> Self {
+    pub(super) fn new(
+        ObjectKey { namespace, name }: ObjectKey,
+        status: Status,
+        is_operator_stopped: bool,
+        now: Timestamp,
+    ) -> Self {
+        let is_ready = status.holding("Ready").is_some();
         let is_late = status.next.is_some_and(|next| next.as_second() + GRACE_SECONDS < now.as_second());
-        Self {
-            metadata: Name { namespace, name },
-            overdue: is_late && status.holding("Ready").is_some(),
-            status,
+        let overdue = is_late && is_ready && !status.is_paused();
+        let state = match () {
+            () if overdue || status.needs_person() => State::Stalled,
+            () if status.is_paused() => State::Paused,
+            () if is_operator_stopped => State::Unknown,
+            () if is_ready => State::Ready,
+            () if status.holding("Reconciling").is_some() => State::InProgress,
+            () => State::Unknown,
+        };
+        Self { metadata: Name { namespace, name }, status, overdue, state, cause: String::new() }
+    }
+
+    /// The exit code of `--status`.
+    pub(super) fn exit(&self) -> Exit {
+        match self.state {
+            _ if self.overdue || self.status.answer(Question::Ready) != Some(true) => Exit::Problem,
+            State::Unknown => Exit::Undetermined,
+            _ => Exit::Done,
         }
     }
 
-    /// Returns why the rotation needs someone's attention, or `None` if it does not.
-    pub(crate) fn trouble(&self) -> Option<&str> {
-        match self.status.holding(STALLED) {
-            Some(stalled) => Some(&stalled.message),
-            None if self.overdue => Some("its rotation is overdue; check that the operator is running"),
-            None if self.status.conditions.is_empty() => Some("the operator has not written its Rotation"),
-            None => None,
+    /// Why the rotation needs attention or is at rest, or `None` if there is nothing to say.
+    pub(crate) fn note(&self) -> Option<&str> {
+        let status = &self.status;
+        match (status.holding(STALLED), status.conditions.first()) {
+            (Some(stalled), _) => Some(&stalled.message),
+            _ if self.overdue => Some(OVERDUE),
+            (_, None) => Some("the operator has not written its Rotation"),
+            _ if self.state == State::Unknown => Some("no running operator updates its status"),
+            (_, Some(ready)) => {
+                let is_notable = status.is_paused() || status.is_keeping() || status.is_explained_by_owner();
+                is_notable.then_some(ready.message.as_str())
+            }
         }
+    }
+
+    /// The notes about credentials and consumers that do not change the verdict.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let leftovers =
+            self.status.leftovers.iter().map(|it| format!("the leftover {} is valid too", it.name));
+        leftovers.chain(self.status.warnings.iter().map(|it| it.message.clone()))
     }
 }

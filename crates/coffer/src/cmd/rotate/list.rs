@@ -3,7 +3,8 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use coffer_model::annotations::rotation::{self, RETIRE, Rotation};
-use coffer_model::rotation_status::{Question, Status};
+use coffer_model::eso::Condition;
+use coffer_model::rotation_status::Status;
 use coffer_model::{Object, eso};
 use coffer_operator::rotation_status::{self, ROTATIONS};
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -20,7 +21,7 @@ use crate::client::{self, Server};
 use crate::cmd::trace::failed;
 use crate::exit::{Exit, Failure};
 use crate::flags::{Global, Output};
-use crate::notices;
+use crate::notices::Doubt;
 use crate::print::{document, put};
 
 #[derive(Serialize, Deserialize)]
@@ -35,22 +36,22 @@ pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     }
 
     let server = client::connect(global).await?;
-    let list =
+    let (list, doubt) =
         read(&server, if flags.all_namespaces { "" } else { server.client.default_namespace() }).await?;
     let now = SystemClock::new().now();
     put(&match global.output {
         Output::Table => super::output::rotations::list(&list.items, now),
         format => document(&list, format)?,
     })?;
-    notices::warn_about_installation(global, &server).await;
+    doubt.inspect(|it| it.print(global));
 
-    let is_ready = |item: &Item| item.status.answer(Question::Ready) == Some(true) && !item.overdue;
-    Ok(if list.items.iter().all(is_ready) { Exit::Done } else { Exit::Problem })
+    let has = |exit: &Exit| list.items.iter().any(|item| item.exit() == *exit);
+    Ok([Exit::Problem, Exit::Undetermined].into_iter().find(has).unwrap_or(Exit::Done))
 }
 
 /// Lists the rotations of `namespace`, or of all namespaces if that is empty. Where a Rotation object is missing, the
-/// status is derived from the ExternalSecret's companion Secret.
-pub(crate) async fn read(server: &Server, namespace: &str) -> Result<List<Item>, Failure> {
+/// status is derived from the ExternalSecret's companion Secret. Also returns why the statuses may be out of date.
+pub(crate) async fn read(server: &Server, namespace: &str) -> Result<(List<Item>, Option<Doubt>), Failure> {
     let mirrored = objects(server, ROTATIONS.path(namespace, "", "")).await;
     let owners = objects(server, EXTERNAL_SECRETS.path(namespace, "", "")).await;
     let (mirrored, owners) = match (mirrored, owners) {
@@ -63,21 +64,54 @@ pub(crate) async fn read(server: &Server, namespace: &str) -> Result<List<Item>,
 
     let now = SystemClock::new().now();
     let owners = owners.into_iter().filter_map(|it| ExternalSecret::new(it, None, None));
-    for owner in owners.filter(|it| it.annotations.contains_key(RETIRE) && !it.deleting) {
+    let owners = BTreeMap::from_iter(owners.map(|it| (it.key.clone(), it)));
+    for owner in owners.values().filter(|it| it.annotations.contains_key(RETIRE) && !it.deleting) {
         if let Entry::Vacant(entry) = found.entry(owner.key.clone()) {
-            entry.insert(from_companion(server, &owner, now).await?);
+            entry.insert(from_companion(server, owner, now).await?);
         }
     }
-    Ok(List { items: found.into_iter().map(|(key, status)| Item::new(key, status, now)).collect() })
+
+    let evidence = Doubt::evidence(server).await;
+    let mut items = Vec::new();
+    for (key, status) in found {
+        let cause = cause(server, &key, &status, owners.get(&key)).await.unwrap_or_default();
+        let is_operator_stopped = Doubt::of(evidence.as_ref(), &key.namespace).is_some_and(Doubt::is_certain);
+        items.push(Item { cause, ..Item::new(key, status, is_operator_stopped, now) });
+    }
+    Ok((List { items }, Doubt::of(evidence.as_ref(), namespace)))
+}
+
+/// Reads why the rotation `key` is not ready, from its `owner` or its companion Secret. Returns `None` if the caller may
+/// not read that.
+async fn cause(
+    server: &Server,
+    key: &ObjectKey,
+    status: &Status,
+    owner: Option<&ExternalSecret>,
+) -> Option<String> {
+    if status.is_explained_by_owner() {
+        let ready = Condition::ready(&owner?.status.conditions).filter(|it| !it.holds());
+        return ready.map(|it| it.message.clone());
+    }
+    if status.holding("Ready").is_some() || status.is_paused() {
+        return None;
+    }
+    let record = record(server, key).await.ok()??;
+    let emergency = record.emergency_obstacle.as_ref().filter(|_| record.is_at_rest());
+    Some(emergency.map(ToString::to_string).unwrap_or(record.obstacle))
+}
+
+async fn record(server: &Server, owner: &ObjectKey) -> Result<Option<Rotation>, Failure> {
+    let path = SECRETS.path(&owner.namespace, &rotation::companion(&owner.name), "");
+    Ok(get::<Object>(server, path).await?.and_then(|it| Rotation::of(&it.metadata)))
 }
 
 /// Derives a rotation's status from the record in the companion Secret of `owner`. The status has no conditions if the
 /// caller may not read Secrets.
 async fn from_companion(server: &Server, owner: &ExternalSecret, now: Timestamp) -> Result<Status, Failure> {
-    let path = SECRETS.path(&owner.key.namespace, &rotation::companion(&owner.key.name), "");
-    let record = match get::<Object>(server, path).await {
+    let record = match record(server, &owner.key).await {
         Err(denial) if denial.status == 403 => return Ok(Status::default()),
-        companion => companion?.and_then(|it| Rotation::of(&it.metadata)),
+        record => record?,
     };
     Ok(rotation_status::of(owner, &record.unwrap_or_default(), now))
 }

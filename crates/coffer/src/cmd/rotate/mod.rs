@@ -29,6 +29,7 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use self::flags::Rotate;
+use self::item::Item;
 use self::output as print;
 pub(crate) use self::plan::Plan;
 use self::subject::Subject;
@@ -36,6 +37,7 @@ pub(crate) use self::untested::Untested;
 use self::watch::Watch;
 use crate::exit::{Exit, Failure};
 use crate::flags::{Global, Output};
+use crate::notices::Doubt;
 use crate::print::{document, put, say};
 
 /// The report in JSON and YAML.
@@ -101,7 +103,11 @@ pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     let mut watch = None;
     let work = async {
         let Some(follower) = request(global, flags, &subject).await? else { return Ok(None) };
-        watch.insert(Watch::new(&subject, follower, !flags.status || flags.wait)).run().await.map(Some)
+        watch
+            .insert(Watch::new(&subject, follower, !flags.status || flags.wait, 0 < global.verbose))
+            .run()
+            .await
+            .map(Some)
     };
     let result = tokio::select! {
         result = work => Some(result),
@@ -119,7 +125,25 @@ pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         Ok(Some(Outcome::Rejected)) => {}
         _ => report(global, flags, &subject, &progress).await?,
     }
-    result?.map_or(Ok(Exit::Done), |outcome| advice::conclude(&subject, &progress, &outcome))
+    let exit = result?.map_or(Ok(Exit::Done), |outcome| advice::conclude(&subject, &progress, &outcome))?;
+    if exit == Exit::Done && flags.status && !flags.wait {
+        return confirm_ready(global, &subject, &progress.rotation).await;
+    }
+    Ok(exit)
+}
+
+/// The exit code for a Rotation whose last recorded status is Ready. That holds only while an operator updates it.
+async fn confirm_ready(global: &Global, subject: &Subject, record: &Rotation) -> Result<Exit, Failure> {
+    let doubt =
+        Doubt::find(&subject.server, &subject.object.key.namespace).await.inspect(|it| it.print(global));
+    let now = subject.clock.now();
+    let status = rotation_status::of(&subject.object, record, now);
+    let item = Item::new(subject.object.key.clone(), status, doubt.is_some_and(Doubt::is_certain), now);
+    match item.state {
+        _ if item.overdue => Err(Failure::problem(item::OVERDUE)),
+        item::State::Unknown => Ok(Exit::Undetermined),
+        _ => Ok(Exit::Done),
+    }
 }
 
 fn timed_out(flags: &Rotate, subject: &Subject, watch: Option<&Watch<'_>>) -> Failure {
@@ -263,6 +287,7 @@ async fn report(
     let has_no_rotation = is_unchanged && rotation.previous().is_empty();
     let key = &subject.object.key;
     put(&match global.output {
+        Output::Table if let Some(Outcome::AtRest(note)) = outcome => print::at_rest(rotation, note, now),
         Output::Table if has_no_rotation => print::generations(rotation, now),
         Output::Table => print::report(rotation, position, &notes, now),
         format => document(

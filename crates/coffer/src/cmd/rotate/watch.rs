@@ -38,13 +38,13 @@ pub(super) struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
-    pub(super) fn new(subject: &'a Subject, follower: Follower, shows_steps: bool) -> Self {
+    pub(super) fn new(subject: &'a Subject, follower: Follower, shows_steps: bool, is_verbose: bool) -> Self {
         let now = subject.clock.monotonic();
         Self {
             subject,
             follower,
             shows_steps,
-            display: Display::default(),
+            display: Display::new(is_verbose),
             reported: BTreeSet::new(),
             began: now,
             entered: now,
@@ -103,7 +103,7 @@ impl<'a> Watch<'a> {
         if self.last.as_ref().is_some_and(|last| last.position.stage != progress.position.stage) {
             self.entered = now;
         }
-        let lines = self.display.update(&progress, now < self.entered + REACTION_TIME);
+        let lines = self.display.update(&progress, now < self.entered + REACTION_TIME, now);
         if self.shows_steps && !progress.outcome.as_ref().is_some_and(Outcome::is_without_rotation) {
             lines.iter().for_each(|line| say(line));
         }

@@ -75,7 +75,7 @@ async fn run_all(global: &Global) -> Result<Exit, Failure> {
         Output::Name => reports.iter().map(|it| reference(it) + "\n").collect(),
         format => document(&json!({"items": reports}), format)?,
     })?;
-    notices::warn_about_installation(global, &server).await;
+    notices::warn_about_installation(global, &server, "").await;
     Ok(exit(&reports))
 }
 

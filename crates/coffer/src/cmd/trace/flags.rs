@@ -79,6 +79,10 @@ pub(crate) struct Trace {
     #[arg(long, help_heading = "Waiting")]
     pub(crate) wait: bool,
 
+    /// Let --wait assume that programs read mounted files again, as coffer.dev/files-reread declares
+    #[arg(long, requires = "wait", conflicts_with = "files_read_once", help_heading = "Waiting")]
+    pub(crate) files_reread: bool,
+
     /// Time limit of --wait
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = go_duration, requires = "wait")]
     #[arg(help_heading = "Waiting")]

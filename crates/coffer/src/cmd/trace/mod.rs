@@ -15,7 +15,7 @@ use coffer_inventory::target;
 use coffer_keys::inspect::{Explained, Opened};
 use coffer_providers::contract::Ambient;
 use coffer_trace::wait::{self, Progress};
-use coffer_trace::{AtRest, Course, Options, Value, ValueSearch, csi, gather};
+use coffer_trace::{AtRest, Course, FileReads, Options, Value, ValueSearch, csi, gather};
 use coffer_types::SecretBytes;
 use coffer_types::terminal::printable;
 
@@ -58,6 +58,9 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     // A wait precedes a revocation, so the pods of copies count too, and the named Secrets (`awaited`) have to exist.
     if flags.wait {
         options.follow_copies = true;
+        if !flags.files_reread && options.file_reads == FileReads::Repeated {
+            options.file_reads = FileReads::AsAnnotated;
+        }
         options.probation = coffer_inventory::pod::health::PROBATION;
         let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
         options.awaited =
@@ -69,7 +72,8 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret() || is_config_map(target));
     let classes = csi::classes(client, namespace, &targets).await;
     let classes = classes.map_err(|error| failed(&server, &error))?;
-    let request = Request { global, flags, server, classes, course, single, options };
+    let is_brief = global.verbose == 0 && targets.iter().any(|it| !it.is_one_secret() && !is_config_map(it));
+    let request = Request { global, flags, server, classes, course, single, is_brief, options };
 
     // Run the selected mode. The last one traces the targets once.
     if let Some(limit) = flags.older_than {
@@ -210,7 +214,7 @@ pub(super) fn with_source(mut options: Options, flags: &SourceFlags) -> Options 
 /// The options of a trace that reads no container and no external store.
 pub(super) fn inferring(global: &Global, flags: &InferenceFlags) -> Options {
     let mut options = global.trace_options();
-    options.files_read_once = flags.files_read_once;
+    options.file_reads = if flags.files_read_once { FileReads::Once } else { FileReads::Repeated };
     options.kubelet_sync_period = flags.kubelet_sync_period;
     options
 }
@@ -231,6 +235,8 @@ struct Request<'a> {
     /// Whether the user has named one Secret, ExternalSecret or ConfigMap, so that JSON and YAML have one report rather
     /// than a list.
     single: bool,
+    /// Whether a Secret that is current gets only a row, as for a workload without `-v`.
+    is_brief: bool,
     options: Options,
 }
 
@@ -287,6 +293,9 @@ impl Request<'_> {
                 "No Secret is used. Not checked: values in ConfigMaps and pod specs, which --value-file finds.\n"
                     .to_owned()
             }
+            Output::Table if self.is_brief => {
+                output::render_briefly(&traces, options.clock.now(), print::paint(self.global.color))
+            }
             Output::Table => output::render_each(
                 &traces,
                 options.clock.now(),
@@ -297,6 +306,11 @@ impl Request<'_> {
             format if self.single => document(&traces.items[0], format)?,
             format => document(&traces, format)?,
         };
+        // The state of a rotation is what its operator last recorded.
+        if !self.flags.wait && traces.items.iter().any(|it| !it.rotations.is_empty()) {
+            let namespace = self.server.client.default_namespace();
+            notices::warn_about_installation(self.global, &self.server, namespace).await;
+        }
         Ok((text, Progress::from(&traces)))
     }
 

@@ -17,9 +17,14 @@ use crate::print::progress::Progress;
 use crate::print::{self, document, put};
 
 impl Request<'_> {
+    /// The namespace of the list, or "" for all.
+    fn listed_namespace(&self) -> &str {
+        if self.flags.all_namespaces { "" } else { self.server.client.default_namespace() }
+    }
+
     pub(super) async fn listing(&self) -> Result<Listing, Failure> {
         let client = &self.server.client;
-        let namespace = if self.flags.all_namespaces { "" } else { client.default_namespace() };
+        let namespace = self.listed_namespace();
         let mut options = self.options.clone();
         options.dates_versions = self.flags.older_than.is_some();
         let bar =
@@ -41,7 +46,7 @@ impl Request<'_> {
 
         // A cluster that syncs nothing needs no operator.
         if listing.secrets.iter().any(|listed| !listed.sync.is_empty()) {
-            notices::warn_about_installation(self.global, &self.server).await;
+            notices::warn_about_installation(self.global, &self.server, self.listed_namespace()).await;
         }
         Ok(wait::Progress::from(&listing).verdict.into())
     }

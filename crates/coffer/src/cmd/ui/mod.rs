@@ -1,6 +1,7 @@
 //! `coffer ui`: serves the console, and runs the commands whose reports it displays.
 
 pub(crate) mod flags;
+mod rotations;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use coffer_store::key::DEFAULT_PREFIX;
 use coffer_trace::{Listing, Options, Trace, gather};
 use coffer_types::random::Random;
 use coffer_types::terminal::quote;
-use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
+use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Tone, Unavailable, Warning};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -24,13 +25,14 @@ use crate::client::{self, Server};
 use crate::cmd::audit::flags::Audit;
 use crate::cmd::keys::cluster::Cluster;
 use crate::cmd::{audit, check, trace};
+use crate::environment;
 use crate::exit::{Exit, Failure};
 use crate::flags::Global;
 use crate::flags::storage::{EtcdFlags, StoreFlags};
 use crate::listen::bind;
+use crate::notices::Doubt;
 use crate::print::{put, say};
 use crate::signals::{self, Signals};
-use crate::{environment, notices};
 
 pub(crate) async fn run(global: &Global, flags: &Ui) -> Result<Exit, Failure> {
     let console = open(global, flags).await?;
@@ -167,10 +169,30 @@ impl Commands {
         Console::new(bind(listen, "--listen").await?, settings, &SystemRandom::new())
             .map_err(Failure::problem)
     }
+
+    fn server_of(&self, site: Site) -> Result<&Server, Unavailable> {
+        match site {
+            Site::Local => Ok(&self.server),
+            Site::Peer => self.peer.as_ref().ok_or_else(|| absent("no other site was specified")),
+        }
+    }
+
+    /// Whether a healthy key rotation is about to rewrite everything that an audit has found.
+    async fn is_rotating(&self, audit: &coffer_keys::audit::Report) -> bool {
+        let keys = Cluster::new(&self.global, self.server.clone()).confirmed_if_set_up().await;
+        keys.ok().flatten().is_some_and(|it| it.verdict(self.options.clock.now()).explains(audit))
+    }
 }
 
 #[async_trait]
 impl Reports for Commands {
+    async fn probe(&self, site: Site) -> Result<(), Unavailable> {
+        let server = self.server_of(site)?;
+        let request = http::Request::get("/version").body(Vec::new()).map_err(Failure::problem)?;
+        server.client.request_text(request).await.map_err(|error| trace::failed(server, &error))?;
+        Ok(())
+    }
+
     async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable> {
         let listing = coffer_trace::listing(&self.server.client, namespace, &self.options).await;
         Ok(listing.map_err(|error| trace::failed(&self.server, &error))?)
@@ -194,18 +216,29 @@ impl Reports for Commands {
     }
 
     async fn rotations(&self, namespace: &str) -> Result<serde_json::Value, Unavailable> {
-        Ok(json!(crate::cmd::rotate::list::read(&self.server, namespace).await?))
+        let (list, _) = crate::cmd::rotate::list::read(&self.server, namespace).await?;
+        let flags = self.options.quoted_connection_flags();
+        Ok(json!({"items": Vec::from_iter(list.items.iter().map(|it| rotations::Row::new(it, &flags)))}))
     }
 
     async fn installation(&self, namespace: &str) -> Result<coffer_check::Report, Unavailable> {
         // The console sends no request that writes.
         let connection_flags = self.options.quoted_connection_flags();
         let request = coffer_check::Request { namespace, connection_flags, tests_webhook: false };
-        Ok(check::installation(&self.server, request).await?)
+        let report = check::installation(&self.server, request).await?;
+        if report.needs_namespace {
+            let message = "you may not list the ExternalSecrets of all namespaces".to_owned();
+            return Err(Unavailable { cause: Cause::Forbidden, message, hint: String::new() });
+        }
+        Ok(report)
     }
 
-    async fn operator_problem(&self) -> Option<String> {
-        notices::installation_problem(&self.server).await.map(str::to_owned)
+    async fn operator_warning(&self, namespace: &str) -> Option<Warning> {
+        let doubt = Doubt::find(&self.server, namespace).await?;
+        Some(Warning {
+            tone: if doubt.is_certain() { Tone::Warning } else { Tone::Unknown },
+            message: doubt.message(),
+        })
     }
 
     fn context(&self) -> Option<String> {
@@ -213,14 +246,10 @@ impl Reports for Commands {
     }
 
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable> {
-        let server = match site {
-            Site::Local => &self.server,
-            Site::Peer => self.peer.as_ref().ok_or_else(|| absent("no other site was specified"))?,
-        };
-        let report = Cluster::new(&self.global, server.clone()).confirmed_if_set_up().await?;
+        let report = Cluster::new(&self.global, self.server_of(site)?.clone()).confirmed_if_set_up().await?;
         let report = report.ok_or_else(|| absent("key rotation is not set up on this cluster"))?;
         let verdict = report.verdict(self.options.clock.now());
-        Ok(Assessment { notes: verdict.warnings, ..Assessment::new(json!(report), verdict.health) })
+        Ok(Assessment::of_keys(json!(report), verdict))
     }
 
     async fn audit(&self) -> Result<Assessment, Unavailable> {
@@ -232,15 +261,20 @@ impl Reports for Commands {
 
         let report = &outcome.report;
         let failure = outcome.failure.as_ref();
-        let mut notes = crate::cmd::audit::output::conclusion(report, outcome.configuration());
+        let is_rotating = failure.is_none() && !report.clean && self.is_rotating(report).await;
+        let mut notes = match is_rotating {
+            true => vec!["A key rotation is under way, and rewrites these objects by itself.".to_owned()],
+            false => crate::cmd::audit::output::conclusion(report, outcome.configuration()),
+        };
         notes.extend(failure.map(|failure| format!("{}; {}", failure.message, failure.next)));
         notes.extend(outcome.warning.map(str::to_owned));
         let states = crate::cmd::audit::output::states(report);
         let fix = crate::cmd::audit::output::migration(report)
+            .filter(|_| !is_rotating)
             .map(|it| it + &self.options.quoted_connection_flags());
 
         outcome.report.findings.truncate(crate::cmd::audit::output::SHOWN);
-        let assessment = Assessment::new(json!(outcome.document()), outcome.health);
+        let assessment = Assessment::of_audit(json!(outcome.document()), outcome.health, is_rotating);
         Ok(Assessment { notes, fix: fix.unwrap_or_default(), states, ..assessment })
     }
 }

@@ -158,6 +158,21 @@ tests:
         exp_samples:
           - {labels: '{secret="db"}', value: 1}
 
+  # The monitor is down from minute 71 to 89, and the pod of db is restarted at minute 121.
+  - name: the alert about a stale pod outlasts a restart of the monitor, and ends with the pod
+    interval: 1m
+    input_series:
+      - {series: 'coffer_monitor_complete{job="coffer-monitor-metrics"}', values: 1x70 stale _x18 1x50}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="stale"}', values: 1x70 stale}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="possiblyStale"}', values: _x90 1x30 stale}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="label", state="possiblyStale"}', values: 1x140}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing", alertname="CofferRotationUnfinished"}[59m30s])
+        eval_time: 120m
+        exp_samples:
+          - {labels: '{alertname="CofferRotationUnfinished", alertstate="firing", namespace="shop", secret="db", severity="warning"}', value: 60}
+      - {expr: 'ALERTS{alertname="CofferRotationUnfinished"}', eval_time: 122m, exp_samples: []}
+
   - name: a rotation is held for 100 minutes, until the old credential ends, and another is stuck
     interval: 1m
     input_series:

@@ -176,6 +176,15 @@ pub(super) fn only_the_first_of_eight_workloads_serves_the_probation(ns: &Namesp
     assert_eq!(ns.restarted(), ["a"]);
 
     report_ready(ns, "a", 3600);
+    // The command has ended, and nothing continues its queue.
+    let status = || ns.paste(&format!("coffer restart -n {} --status", ns.name));
+    assert_eq!(status().code, 0);
+    let mut writes = ns.get("secrets/coffer-restart")["metadata"]["managedFields"].take();
+    writes.as_array_mut().into_iter().flatten().for_each(|it| it["time"] = "2020-01-01T00:00:00Z".into());
+    ns.patch("secrets/coffer-restart", &json!({"metadata": {"managedFields": writes}}));
+    let output = status();
+    assert!(output.code == 4 && output.stdout.contains("No command or restarter has acted"), "{output:?}");
+
     ns.restart("secret/db --probation=1h --exclude=deployment/a --wait", 0);
     assert_eq!(ns.turns(start), names);
 }

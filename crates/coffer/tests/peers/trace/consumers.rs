@@ -90,3 +90,57 @@ pub(super) fn cluster_text_injects_nothing(ns: &Namespace<'_>) {
     let words = run(std::process::Command::new("sh").args(["-c", &script])).stdout;
     assert_eq!(words, "restart|-n|hostile|secret/db|--wait|");
 }
+
+pub(super) fn a_wait_assumes_that_files_are_read_once_unless_they_are_declared_reread(ns: &Namespace<'_>) {
+    ns.secret("db");
+    next_second();
+    ns.deployment("web", json!({}), &mount());
+    next_second();
+    ns.rotate("db");
+
+    let flags = "--kubelet-sync-period=1s --skip-source";
+    ns.expect(&format!("trace db --wait --files-reread {flags}"), 0, &["presumed current"]);
+    let waiting =
+        ns.wait(&format!("db {flags}"), "coffer restart -n mounted secret/db --files-read-once --wait");
+
+    let metadata = json!({"name": "db", "annotations": {"coffer.dev/files-reread": "true"}});
+    let spec = json!({"refreshPolicy": "CreatedOnce", "secretStoreRef": {"name": "s"},
+        "target": {"creationPolicy": "Merge"}, "data": [{"secretKey": "a", "remoteRef": {"key": "db"}}]});
+    ns.apply(&json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": metadata, "spec": spec}));
+    ns.status("externalsecret/db", json!({"conditions": [{"type": "Ready", "status": "True"}]}));
+    waiting.passes();
+}
+
+pub(super) fn a_key_that_a_later_source_overrides_is_unused(ns: &Namespace<'_>) {
+    ns.secret("db");
+    ns.secret("later");
+    next_second();
+    let mut spec = mount();
+    let sources = json!([{"secret": {"name": "db"}}, {"secret": {"name": "later"}}]);
+    spec["volumes"] = json!([{"name": "v", "projected": {"sources": sources}}]);
+    ns.pod(json!({"name": "web"}), &spec);
+    next_second();
+    ns.rotate("db");
+
+    ns.expect("trace db --wait --timeout=1m", 0, &["unused"]);
+    ns.rotate("later");
+    ns.expect("trace later --files-read-once", 1, &["holds an older value"]);
+}
+
+pub(super) fn a_workload_has_one_row_for_each_current_secret(ns: &Namespace<'_>) {
+    let names = ["db", "mail", "queue"];
+    names.iter().for_each(|name| ns.secret(name));
+    next_second();
+    ns.deployment("web", json!({}), &variable(&names, "a"));
+    let trace = || {
+        let arguments = ns.arguments("trace deployment/web -n brief");
+        run(crate::quiet().env("KUBECONFIG", &ns.kubeconfig).args(arguments)).stdout
+    };
+
+    let text = trace();
+    assert!(text.contains("Secret/mail    current   1") && text.lines().count() == 6, "{text}");
+    next_second();
+    ns.rotate("db");
+    let text = trace();
+    assert!(text.contains("Secret brief/db") && text.matches("Consumers").count() == 1, "{text}");
+}

@@ -50,8 +50,11 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     install_crds(&server.kubectl());
 
-    let scenarios: [(&str, Scenario); 20] = [
+    let scenarios: [(&str, Scenario); 23] = [
         ("rotation", consumers::a_rotation_is_traced_per_key),
+        ("mounted", consumers::a_wait_assumes_that_files_are_read_once_unless_they_are_declared_reread),
+        ("projected", consumers::a_key_that_a_later_source_overrides_is_unused),
+        ("brief", consumers::a_workload_has_one_row_for_each_current_secret),
         ("hostile", consumers::cluster_text_injects_nothing),
         ("crashing", health::crashing_pods_are_not_current_and_are_not_restarted),
         ("starting", health::waiting_lasts_until_the_pods_are_ready),

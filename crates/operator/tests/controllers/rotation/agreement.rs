@@ -207,7 +207,9 @@ async fn halted_and_undone() {
     site.outside().workloads[0].is_broken = false;
     let undo = Coverage::of_undo(&site.object(), &site.record(), None, site.world.clock.now()).unwrap();
     site.check(site.send(&undo, true), (Outcome::Finished, Success), ROTATED).await;
-    site.check(site.follow_status(false), (Outcome::Undone, Problem), ROTATED).await;
+    let restored = "an undo has restored generation 1, so do not revoke its value".to_owned();
+    site.check(site.follow_status(false), (Outcome::AtRest(restored), Success), ROTATED).await;
+    site.check(site.follow_status(true), (Outcome::Undone, Problem), ROTATED).await;
     assert_eq!(site.receipt(), "Undone");
 }
 

@@ -595,7 +595,7 @@ impl Run<'_> {
         let record = site.record();
         let status = coffer_operator::rotation_status::of(&object, &record, site.world.clock.now());
         let is_ready = condition.starts_with("Ready");
-        let exits_with_zero = status.answer(Question::Finished) == Some(true);
+        let exits_with_zero = status.answer(Question::Ready) == Some(true);
         let is_stuck = site
             .metrics
             .render()
@@ -605,10 +605,7 @@ impl Run<'_> {
         // Without a companion, as in a namespace that is being deleted, the command only fails.
         let has_other_reason =
             record.current().is_some() && !condition.ends_with(&status.conditions[0].reason);
-        if has_other_reason
-            || exits_with_zero != (is_ready || condition.ends_with("EmergencyImpossible"))
-            || is_stuck != condition.starts_with("Stalled")
-        {
+        if has_other_reason || exits_with_zero != is_ready || is_stuck != condition.starts_with("Stalled") {
             return Err(format!(
                 "status: {condition}, but the command has {:?} and the metric {is_stuck}",
                 status.reason

@@ -41,7 +41,12 @@ impl Draft {
         let key = secret.key();
         let mut uncertain = Vec::new();
         if options.verify {
-            let evaluator = Evaluator::new(inventory, options.for_consumers(), &key, Some(&outline.timeline));
+            let evaluator = Evaluator::new(
+                inventory,
+                options.for_consumers(inventory.writers(&key)),
+                &key,
+                Some(&outline.timeline),
+            );
             for (index, (pod, usage)) in evaluator.uses.iter().enumerate() {
                 let consumer = evaluator.infer(pod, usage).with_mark(inventory).consumer;
                 if !consumer.certain && matches!(consumer.state, State::Stale | State::Unknown) {
@@ -72,8 +77,8 @@ impl Draft {
     }
 
     async fn verify(&mut self, client: &Client, inventory: &Inventory, options: &Options) {
-        let evaluator =
-            Evaluator::new(inventory, options.for_consumers(), &self.key, Some(&self.outline.timeline));
+        let settings = options.for_consumers(inventory.writers(&self.key));
+        let evaluator = Evaluator::new(inventory, settings, &self.key, Some(&self.outline.timeline));
         for &index in &self.uncertain {
             let (pod, usage) = evaluator.uses[index];
             let awaits_kubelet = evaluator.infer(pod, usage).consumer.evidence == Evidence::SyncPeriod;

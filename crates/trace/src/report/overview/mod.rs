@@ -138,7 +138,7 @@ pub fn listing<'a>(
         }
 
         // Give each problem the command that fixes it, and sum up.
-        rows.iter_mut().for_each(|listed| listed.advise(options));
+        rows.iter_mut().for_each(|listed| listed.advise(&inventory, options));
         Ok(Listing { unread_stores: unread, ..conclude(rows, inventory, matches, options, namespace) })
     })
 }

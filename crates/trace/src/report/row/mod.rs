@@ -218,7 +218,7 @@ pub(crate) fn row(
     }
 
     // Check the users of the Secret. The evaluator decides which value each pod has.
-    let evaluator = Evaluator::new(inventory, options.for_consumers(), key, timeline);
+    let evaluator = Evaluator::new(inventory, options.for_consumers(inventory.writers(key)), key, timeline);
     // Vacancies are workloads that should have pods with the Secret and lack them.
     let vacancies = vacancy::find(InputKind::Secret, &key.name, timeline, inventory, &references);
     listed.check_missing(references, &evaluator, timeline, sync.is_some());
@@ -251,6 +251,11 @@ pub(crate) fn row(
 }
 
 impl ListedSecret {
+    /// Whether an ExternalSecret writes the Secret, and has no problem.
+    pub fn is_synced(&self) -> bool {
+        self.sync == SyncState::Synced.name()
+    }
+
     /// Notes the possible holders that nobody has acknowledged, or that nothing refers to the Secret. Call it for an
     /// existing Secret after the search for references.
     pub(crate) fn note_holders(&mut self, inventory: &Inventory, options: &Options) {
@@ -329,7 +334,7 @@ impl ListedSecret {
     }
 
     /// Keeps the first problem of each object, and gives each problem its command. Call it after all checks.
-    pub(crate) fn advise(&mut self, options: &Options) {
+    pub(crate) fn advise(&mut self, inventory: &Inventory, options: &Options) {
         let standing = self.standing;
         if Standing::Unknown <= standing && self.problems.is_empty() {
             let kind = match standing {
@@ -346,8 +351,9 @@ impl ListedSecret {
         let is_changing = self.under_way.iter().any(UnderWay::is_unfinished);
         let may_restart = !is_changing && self.problems.iter().all(|it| ProblemKind::Stale <= it.kind);
         let secret = ObjectKey::new(&self.namespace, &self.name);
+        let writers = inventory.writers(&secret);
         for problem in &mut self.problems {
-            problem.advise(&secret, may_restart, options);
+            problem.advise(&secret, writers, may_restart, options);
         }
     }
 

@@ -18,8 +18,9 @@ pub(super) fn limits_of_a_wait(context: &Context<'_>) -> Found {
     let has_files = context.uses.iter().any(|it| it.kind == UseKind::File);
 
     let mut gaps = vec!["the users of copies that were changed or deleted before the wait"];
-    if (has_files || revokes) && !options.files_read_once {
-        gaps.push("what programs have kept from their files (--files-read-once)");
+    let writers = context.inventory().writers_of(context.subject());
+    if (has_files || revokes) && !options.are_files_read_once(writers) {
+        gaps.push("whether programs have read their files again");
     }
     if options.copies.forced.is_partial() {
         gaps.push("pods that were deleted by force");

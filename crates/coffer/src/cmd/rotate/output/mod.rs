@@ -2,6 +2,9 @@
 
 pub(crate) mod rotations;
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use coffer_inventory::text::span;
 use coffer_model::annotations::hand_made::Validity;
 use coffer_model::annotations::login::CHECK;
@@ -13,6 +16,9 @@ use coffer_types::terminal::{columns, count, printable};
 use coffer_types::time::{Timestamp, rfc3339};
 
 use super::{Plan, Untested};
+
+/// How long a further step of a workload's restart has to last before it gets a line.
+const LASTING: Duration = Duration::from_secs(60);
 
 /// Formats the output of a dry run: the steps that the rotation would take, and its consumers.
 pub(crate) fn plan(plan: &Plan) -> String {
@@ -179,27 +185,57 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
 pub(crate) struct Display {
     stage: Stage,
     obstacle: String,
+    /// Whether each step of a restart gets a line, instead of each workload.
+    is_verbose: bool,
+    /// The workloads that have a line.
+    workloads: BTreeSet<String>,
+    /// Since when the present obstacle has been left out, in monotonic time.
+    omitted_at: Option<Duration>,
 }
 
 impl Display {
+    pub(crate) fn new(is_verbose: bool) -> Self {
+        Self { is_verbose, ..Self::default() }
+    }
+
     /// Returns the lines for what has changed in the rotation since the last call. `is_early` says that its stage has
     /// only just begun, so an obstacle that every rotation meets is left out.
-    pub(crate) fn update(&mut self, progress: &Progress, is_early: bool) -> Vec<String> {
+    pub(crate) fn update(&mut self, progress: &Progress, is_early: bool, now: Duration) -> Vec<String> {
         let Progress { rotation, position, .. } = progress;
         let ended = Stage::ALL.into_iter().filter(|it| (self.stage..position.stage).contains(it));
         let mut lines = Vec::from_iter(ended.filter_map(|stage| ended_line(stage, rotation)));
         self.stage = position.stage;
 
         let is_quiet = position.is_stuck || position.is_routine && is_early;
-        lines.extend(self.waiting(if is_quiet { "" } else { &position.obstacle }));
+        lines.extend(self.step(if is_quiet { "" } else { &position.obstacle }, now));
         lines
+    }
+
+    /// Like [`Self::waiting`], but a workload that is being restarted gets a second line only for a step that lasts.
+    fn step(&mut self, obstacle: &str, now: Duration) -> Option<String> {
+        let Some(line) = self.waiting(obstacle) else {
+            let has_lasted = self.omitted_at.take_if(|since| *since + LASTING <= now).is_some();
+            return (has_lasted && !obstacle.is_empty()).then(|| self.line(obstacle));
+        };
+
+        // The obstacle of a restart starts with its workload's `KIND/NAME`.
+        let workload = obstacle.split([' ', ':']).next().filter(|it| it.contains('/'));
+        let is_repeated = self.stage == Stage::Rolling
+            && !self.is_verbose
+            && workload.is_some_and(|it| !self.workloads.insert(it.to_owned()));
+        self.omitted_at = is_repeated.then_some(now);
+        (!is_repeated).then_some(line)
+    }
+
+    fn line(&self, obstacle: &str) -> String {
+        format!("  {:<11} {}", self.stage, printable(obstacle))
     }
 
     /// Returns a line about `obstacle`, unless it is empty or the same as at the last call.
     pub(crate) fn waiting(&mut self, obstacle: &str) -> Option<String> {
         let subject = without_ages(obstacle);
         let is_new = std::mem::replace(&mut self.obstacle, subject.clone()) != subject;
-        (is_new && !obstacle.is_empty()).then(|| format!("  {:<11} {}", self.stage, printable(obstacle)))
+        (is_new && !obstacle.is_empty()).then(|| self.line(obstacle))
     }
 }
 
@@ -374,6 +410,11 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
     format!("{}\n{caution}{text}\n", generations(rotation, now))
 }
 
+/// Formats the status of a ready Rotation that is paused, keeps a credential or was undone, as `note` says.
+pub(crate) fn at_rest(rotation: &Rotation, note: &str, now: Timestamp) -> String {
+    format!("{}\nReady: {}.{}\n", generations(rotation, now), printable(note), kept_generations(rotation))
+}
+
 /// Says how long each earlier generation that Coffer keeps stays valid. Each line starts with a newline.
 fn kept_generations(rotation: &Rotation) -> String {
     let mut text = String::new();
@@ -515,6 +556,26 @@ mod tests {
             let notes = Notes { remainder: Some(&progress.remainder), ..Notes::default() };
             let text = report(&progress.rotation, &progress.position, &notes, Timestamp::UNIX_EPOCH);
             assert!(text.contains("from a backup or a clone") && !text.contains("you can revoke"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_restart_has_one_line_for_each_workload_unless_a_step_lasts() {
+        let steps = [
+            (0, "Deployment/web (2 pods, environment web) holds an older value"),
+            (1, "Deployment/web: restarting"),
+            (2, "Deployment/web: 1 of 2 pods replaced and ready"),
+            (40, "Deployment/api: restarting"),
+            (41, "Deployment/api: a disruption budget denies the eviction"),
+            (100, "Deployment/api: a disruption budget denies the eviction"),
+            (101, "Deployment/api: a disruption budget denies the eviction"),
+            (200, "Deployment/api: a disruption budget denies the eviction"),
+        ];
+        for (is_verbose, expected) in [(false, vec![0, 40, 101]), (true, vec![0, 1, 2, 40, 41])] {
+            let mut display = Display { stage: Stage::Rolling, ..Display::new(is_verbose) };
+            let shown =
+                steps.iter().filter(|(time, step)| display.step(step, Duration::from_secs(*time)).is_some());
+            assert_eq!(Vec::from_iter(shown.map(|(time, _)| *time)), expected);
         }
     }
 

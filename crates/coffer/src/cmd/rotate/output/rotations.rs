@@ -28,12 +28,8 @@ pub(crate) fn list(items: &[Item], now: Timestamp) -> String {
             &status.reason,
         ]));
 
-        let leftovers = status.leftovers.iter().map(|it| format!("the leftover {} is valid too", it.name));
-        let warnings = status.warnings.iter().map(|it| it.message.clone());
-        let keeping =
-            status.holding("Ready").filter(|it| it.reason == "Keeping").map(|it| it.message.as_str());
-        for note in item.trouble().or(keeping).map(str::to_owned).into_iter().chain(leftovers).chain(warnings)
-        {
+        let cause = (!item.cause.is_empty()).then(|| format!("cause: {}", item.cause));
+        for note in item.note().map(str::to_owned).into_iter().chain(cause).chain(item.warnings()) {
             notes += &(printable(&format!("{}/{}: {note}", metadata.namespace, metadata.name)) + "\n");
         }
     }

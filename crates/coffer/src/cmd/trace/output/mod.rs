@@ -64,19 +64,49 @@ pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint, verbose
         printer.line("");
     }
 
-    for mount in &traces.csi_mounts {
-        match mount.verdict {
-            Verdict::Current => printer.line(&mount.to_string()),
-            Verdict::Unknown => printer.marked("?", &mount.to_string()),
-            Verdict::Stale => printer.marked(&paint.red("✗"), &mount.to_string()),
-        }
-    }
+    printer.csi_mounts(traces);
 
     match (traces.items.len(), traces.csi_mounts.len()) {
         (0, 0) => printer.line("No Secret is used."),
         (1, 0) => {}
         _ => printer.summary(Standing::Unknown, &traces.summary_in_parts(), verbose),
     }
+    printer.text
+}
+
+/// Formats the reports on a workload's Secrets. One that is current gets only a row and its warnings, without those
+/// about copies, such as the earlier revisions of a Helm release.
+pub(crate) fn render_briefly(traces: &Traces, now: Timestamp, paint: Paint) -> String {
+    let (current, others): (Vec<_>, Vec<_>) =
+        traces.items.iter().partition(|it| it.standing == Standing::Current);
+    if current.is_empty() {
+        return render_each(traces, now, paint, false);
+    }
+
+    let mut printer = Printer::new(paint);
+    printer.text.extend(others.into_iter().map(|trace| render(trace, now, paint, false) + "\n"));
+    let rows = current.iter().map(|trace| {
+        let pods = trace.workloads.iter().map(|it| it.pods.len()).sum::<usize>().to_string();
+        let source = trace.source.as_ref().map_or(&trace.owner, |it| &it.external_secret);
+        let source = if source.is_empty() { "-" } else { source };
+        let remark = match trace.findings.iter().filter(|it| it.copy().is_some()).count() {
+            0 => String::new(),
+            number => format!("{} about copies; see -v", count(number, "warning")),
+        };
+        cells(&[&format!("{}/{}", trace.kind, trace.name), trace.standing.label(), &pods, source, &remark])
+    });
+    printer.table("", &["OBJECT", "VERDICT", "PODS", "SOURCE"], rows.collect());
+
+    for trace in current {
+        let subject = format!("{}/{}: ", trace.kind, trace.name);
+        trace.under_way.iter().for_each(|change| printer.change(&subject, change));
+        for finding in trace.findings.iter().filter(|it| it.copy().is_none()) {
+            printer.finding(finding.standing, &format!("{subject}{finding}"));
+        }
+    }
+    printer.csi_mounts(traces);
+    printer.line("");
+    printer.summary(Standing::of(traces.verdict, false), &traces.summary_in_parts(), false);
     printer.text
 }
 
@@ -305,6 +335,16 @@ impl Printer {
         }
         if 0 < hidden {
             self.line(&format!("  and {hidden} more that are current; -v lists them"));
+        }
+    }
+
+    fn csi_mounts(&mut self, traces: &Traces) {
+        for mount in &traces.csi_mounts {
+            match mount.verdict {
+                Verdict::Current => self.line(&mount.to_string()),
+                Verdict::Unknown => self.marked("?", &mount.to_string()),
+                Verdict::Stale => self.marked(&self.paint.red("✗"), &mount.to_string()),
+            }
         }
     }
 

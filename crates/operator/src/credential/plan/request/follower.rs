@@ -232,7 +232,8 @@ impl Follower {
         let has_undo_request = companion.is_some_and(|it| it.has_undo_request);
         // `pending` says why the record does not reflect the request yet. Until it does, it describes an earlier
         // rotation.
-        let pending = self.pending(object, &rotation, has_undo_request);
+        let at_rest = self.at_rest(&rotation, &status).filter(|_| !has_undo_request);
+        let pending = self.pending(object, &rotation, has_undo_request).filter(|_| at_rest.is_none());
         let position = match &pending {
             Some(pending) => Position::before_record(pending, object, &rotation),
             None => Position::of(&rotation),
@@ -247,6 +248,7 @@ impl Follower {
             _ if self.is_status() && rotation.generations.is_empty() && !has_rotation_annotation => {
                 Some(Outcome::Dropped)
             }
+            _ if at_rest.is_some() => at_rest,
             Some(_) if position.is_stuck => Some(stuck_or_halted(&rotation)),
             Some(_) => (self.is_status() && !self.waits).then_some(Outcome::Unfinished),
             // The record reflects the request. Its success is doubtful if the Secret may have no new credential.
@@ -265,6 +267,19 @@ impl Follower {
 
     fn is_status(&self) -> bool {
         matches!(self.request, Request::Status { .. })
+    }
+
+    /// The outcome for a caller that only wants the present status of a ready Rotation, unless that has simply finished.
+    fn at_rest(&self, rotation: &Rotation, status: &Status) -> Option<Outcome> {
+        let is_query = matches!(self.request, Request::Status { after: None }) && !self.waits;
+        let ready = status.holding("Ready").filter(|_| is_query)?;
+        let restored = rotation.current()?.restores;
+
+        let undo =
+            restored.map(|it| format!("an undo has restored generation {it}, so do not revoke its value"));
+        let rest = (status.is_paused() || rotation.stage != Stage::Finished).then(|| ready.message.clone());
+        let notes = Vec::from_iter(undo.into_iter().chain(rest));
+        (!notes.is_empty()).then(|| Outcome::AtRest(notes.join("; ")))
     }
 
     /// Whether the operator has removed the request without changing `force-sync`, and so without a refresh.
@@ -396,17 +411,19 @@ impl Follower {
             Request::Rotation(_) if is_unchanged && rotation.stuck => stuck_or_halted(rotation),
             Request::Rotation(_) if is_unchanged => Outcome::Unchanged,
             Request::Status { .. } if is_finished && current.restores.is_some() => Outcome::Undone,
-            Request::Status { .. } if is_finished && rotation.previous().is_empty() => {
+            Request::Status { .. }
+                if is_finished && rotation.previous().is_empty() && !status.needs_person() =>
+            {
                 Outcome::NoEarlierValue
             }
 
             // The record shows the requested rotation, so the status decides. `Finishes` waits for the rotation's end,
-            // `Finished` asks whether it has ended by now, and `Delivered` waits only for the new value.
+            // `Ready` asks whether all is well now, and `Delivered` waits only for the new value.
             Request::Undo(_) if rotation.stuck => answer(Question::Finishes, rotation, status)?,
             // Where the operator only revokes, the restarts need a person.
             Request::Rotation(_) if rotation.stuck && rotation.leaving => Outcome::Stuck,
             _ if self.waits => answer(Question::Finishes, rotation, status)?,
-            Request::Status { .. } => answer(Question::Finished, rotation, status)?,
+            Request::Status { .. } => answer(Question::Ready, rotation, status)?,
             Request::Rotation(_) | Request::Undo(_) => answer(Question::Delivered, rotation, status)?,
         };
         Some(outcome)
@@ -418,6 +435,7 @@ impl Follower {
 fn answer(question: Question, rotation: &Rotation, status: &Status) -> Option<Outcome> {
     Some(match status.answer(question)? {
         true if rotation.stage == Stage::Finished => Outcome::Finished,
+        true if question == Question::Ready => Outcome::AtRest(status.holding("Ready")?.message.clone()),
         true => Outcome::Delivered,
         false if rotation.stuck || !rotation.halt.is_empty() => stuck_or_halted(rotation),
         false if !rotation.unconfirmed.is_empty() => Outcome::Unconfirmed,
@@ -656,6 +674,27 @@ mod tests {
             let outcome =
                 status(None, true).outcome(&object(true, "True"), companion("finished", generations));
             assert_eq!(outcome, Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_status_without_a_wait_succeeds_whenever_the_rotation_is_ready() {
+        let synced = object(true, "True");
+        let mut paused = object(true, "True");
+        paused.annotations.insert("coffer.dev/paused".to_owned(), "true".to_owned());
+        let rotated = json!([{"number": 1}, {"number": 2}]);
+        let mut keeping = companion("retiring", rotated.clone());
+        keeping.iter_mut().for_each(|it| it.record.kept_until = Some(Timestamp::UNIX_EPOCH));
+
+        for (object, companion, expected) in [
+            (&synced, companion("finished", json!([{"number": 2}, {"number": 3, "restores": 1}])), "an undo"),
+            (&paused, companion("finished", rotated), "coffer.dev/paused"),
+            (&synced, keeping, "until 1970"),
+        ] {
+            let outcome = status(None, false).observe(object, companion.as_ref(), &OnlyPasswords).outcome;
+            assert!(matches!(&outcome, Some(Outcome::AtRest(it)) if it.contains(expected)), "{outcome:?}");
+            let awaited = status(None, true).outcome(object, companion);
+            assert!(matches!(awaited, None | Some(Outcome::Undone)), "{awaited:?}");
         }
     }
 

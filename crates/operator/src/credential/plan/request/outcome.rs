@@ -11,6 +11,9 @@ pub enum Outcome {
     Delivered,
     /// `coffer.dev/retire` was removed, and the last credential from before has ended. The record is gone too.
     Left,
+    /// A query of the status has found the Rotation ready, but paused, keeping a credential or after an undo. The
+    /// message says which.
+    AtRest(String),
 
     /// The rotation has not finished, and the caller does not wait for it.
     Unfinished,
@@ -54,7 +57,7 @@ pub enum Completion {
 impl Outcome {
     pub fn completion(&self) -> Completion {
         match self {
-            Self::Finished | Self::Delivered | Self::Left => Completion::Success,
+            Self::Finished | Self::Delivered | Self::Left | Self::AtRest(_) => Completion::Success,
             Self::Unfinished
             | Self::Stuck
             | Self::Halted { .. }

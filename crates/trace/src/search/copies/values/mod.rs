@@ -1,15 +1,17 @@
 //! The values that are searched for, and how they are recognized inside other values. Pure.
 
+mod index;
 mod moves;
 pub(crate) mod sieve;
 pub(crate) mod whole;
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
-use std::sync::Arc;
+use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -26,6 +28,7 @@ use coffer_types::encoding::to_utf8;
 use memchr::memmem;
 use parking_lot::Mutex;
 
+use self::index::Index;
 use self::moves::Moves;
 use self::whole::WholeValues;
 use super::views::{Views, unindented};
@@ -55,7 +58,7 @@ const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 const WRAPPERS: [&str; 4] = ["SecretString", "SecretBinary", "Value", "value"];
 /// The most values that a file with values to search for can list.
 const MAX_LINES: usize = 256;
-/// The most values that are kept for one Secret.
+/// The most values that are kept for one Secret, in addition to two versions of each of its present ones.
 const MAX_REMEMBERED: usize = 1000;
 /// The placeholder in reports for a name that contains a value.
 pub(super) const HIDDEN: &str = "<hidden>";
@@ -66,7 +69,7 @@ pub(super) const HIDDEN: &str = "<hidden>";
 pub struct Value(Vec<Needle>);
 
 /// Bytes to search for, without the white space around them and around their lines.
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Eq)]
 struct Needle(SecretBytes);
 
 /// Why a value cannot be searched for.
@@ -384,6 +387,12 @@ fn is_manifest(text: &[u8]) -> bool {
         || data.is_ok_and(|data| !data.is_empty() && data.values().all(is_encoded))
 }
 
+impl Hash for Needle {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.expose().hash(hasher);
+    }
+}
+
 impl fmt::Debug for Needle {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(formatter)
@@ -587,6 +596,8 @@ impl ValueSearch {
             subject.secret.iter().flat_map(|it| it.lifetimes.retained.iter().chain(&it.predecessors));
         let replaced = self.replaced(subject);
         let versions = versions.chain(former).chain(&replaced);
+        let last_size = last.len();
+        let mut known: HashSet<_> = seen.iter().cloned().collect();
         for (age, data) in versions.enumerate() {
             // Note whether a given value was ever in the Secret, so that the report can warn about a wrong file.
             if self.has_unfound_value() {
@@ -625,7 +636,8 @@ impl ValueSearch {
                     if age == 0 {
                         last.push(pair.clone());
                     }
-                    if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
+                    let has_room = seen.len() < MAX_REMEMBERED + 2 * last.len().max(last_size);
+                    if has_room && known.insert(pair.clone()) {
                         seen.push(pair.clone());
                     }
                     values.push(pair);
@@ -677,9 +689,12 @@ pub(crate) struct Needles {
     weak: Vec<SecretBytes>,
     /// The values of the Secret's last version, even if it has been deleted.
     last: Vec<(String, Needle)>,
-    /// The old values, each with its key unless a person gave it.
+    /// The old values, each with its key. Those that a person gave have none, and come last.
     old: Vec<(Option<String>, Needle)>,
     moves: Moves,
+    /// The lookups in `current` and `old`. Each is built at its first use, after which its values must not change.
+    of_current: OnceLock<CurrentLookup>,
+    of_old: OnceLock<Index>,
     /// The values that an isolated namespace may have compared with those of others.
     pub(crate) whole: WholeValues,
     given: Arc<[Given]>,
@@ -690,6 +705,15 @@ pub(crate) struct Needles {
     /// The keys that are not searched for, which the report lists: those with a short or plain value, and public ones
     /// such as `host` that have changed.
     pub(crate) ignored: BTreeSet<String>,
+}
+
+/// Finds the current values of a Secret by their content.
+#[derive(Clone)]
+struct CurrentLookup {
+    /// Each distinct value, at its position in `index`.
+    values: Vec<Needle>,
+    index: Index,
+    names: HashMap<Needle, Vec<String>>,
 }
 
 /// The keys of another object that contain a Secret's values.
@@ -709,29 +733,67 @@ impl Needles {
     /// Returns the values to search for on behalf of a deleted Secret, without those that were not rotated: it had them
     /// to the end, and all its `successors` with the same key have them too. A value that a person gave stays old.
     pub(crate) fn inherited_by(&self, successors: &[(&SecretMap, &Self)]) -> Self {
+        let last: HashSet<_> = self.last.iter().map(|(_, value)| value).collect();
         let is_kept = |name: &str, value: &Needle| {
             let key = key_of(name);
             let mut heirs = successors.iter().filter(|(data, _)| data.contains_key(key)).peekable();
-            self.last.iter().any(|(_, it)| it == value)
+            last.contains(value)
                 && heirs.peek().is_some()
                 && heirs.all(|(_, heir)| heir.is_current(name, value))
         };
-        let mut needles = self.clone();
-        needles.old.retain(|(name, value)| name.as_ref().is_none_or(|name| !is_kept(name, value)));
+        self.without_old(is_kept)
+    }
+
+    /// Returns a copy without the `unwanted` old values, each with its name. A value that a person gave stays.
+    fn without_old(&self, unwanted: impl Fn(&str, &Needle) -> bool) -> Self {
+        let mut needles = Self { of_old: OnceLock::new(), ..self.clone() };
+        needles.old.retain(|(name, value)| name.as_ref().is_none_or(|name| !unwanted(name, value)));
         needles
+    }
+
+    fn of_current(&self) -> &CurrentLookup {
+        self.of_current.get_or_init(|| {
+            let mut names = HashMap::<Needle, Vec<String>>::new();
+            for (name, value) in &self.current {
+                names.entry(value.clone()).or_default().push(name.clone());
+            }
+            let values = Vec::from_iter(names.keys().cloned());
+            CurrentLookup { index: Index::new(values.iter()), values, names }
+        })
+    }
+
+    fn of_old(&self) -> &Index {
+        self.of_old.get_or_init(|| Index::new(self.old.iter().map(|(_, value)| value)))
+    }
+
+    /// The names under which the Secret has `value` now.
+    fn places_of(&self, value: &Needle) -> impl Iterator<Item = &str> {
+        self.of_current().names.get(value).into_iter().flatten().map(String::as_str)
+    }
+
+    /// The current values that occur in a text or in its decoded `views`.
+    fn current_in(&self, views: &Views<'_>) -> impl Iterator<Item = &Needle> {
+        let CurrentLookup { values, index, .. } = self.of_current();
+        index.within(views.all()).map(|it| &values[it]).filter(|it| it.is_in(views))
+    }
+
+    /// Whether `text` itself has a current or an old value.
+    fn is_any_in(&self, text: &[u8]) -> bool {
+        let CurrentLookup { values, index, .. } = self.of_current();
+        let current = index.within([text].into_iter()).map(|it| &values[it]);
+        let old = self.of_old().within([text].into_iter()).map(|it| &self.old[it].1);
+        current.chain(old).any(|it| it.is_in_bytes(text))
     }
 
     /// Whether `value` is current under `name`. The number in the name is ignored, because credentials can be
     /// reordered.
     fn is_current(&self, name: &str, value: &Needle) -> bool {
-        self.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(name))
+        self.places_of(value).any(|other| unnumbered(other) == unnumbered(name))
     }
 
     /// Returns a copy without the old values that a key still has, and that an up-to-date consumer therefore has too.
     pub(crate) fn retired(&self) -> Self {
-        let mut retired = self.clone();
-        retired.old.retain(|(key, value)| key.is_none() || !self.current.values().any(|it| it == value));
-        retired
+        self.without_old(|_, value| self.places_of(value).next().is_some())
     }
 
     fn all(&self) -> impl Iterator<Item = &Needle> {
@@ -762,16 +824,17 @@ impl Needles {
     /// purpose, such as that of the active key in a key ring. Names with any value are recorded for
     /// [`ValueSearch::conceal`].
     pub(super) fn search_names(&self, data: &SecretMap) -> Vec<String> {
+        let given = Vec::from_iter(self.old.iter().rev().take_while(|(key, _)| key.is_none()));
         let mut found = Vec::new();
         for name in data.keys().filter(|it| MIN_BYTES <= it.len()) {
             let views = LazyCell::new(|| Views::new(name.as_bytes()));
-            let is_given = |(key, value): &(Option<String>, Needle)| {
-                key.is_none() && value.is_outside(self.current.values().find(|it| it.extends(value)), &views)
+            let is_given = |(_, value): &&(Option<String>, Needle)| {
+                value.is_outside(self.current.values().find(|it| it.extends(value)), &views)
             };
-            if self.old.iter().any(is_given) {
+            if given.iter().any(is_given) {
                 self.given.iter().for_each(|it| it.note(&views));
                 found.push(name.clone());
-            } else if !self.all().any(|it| it.is_in_bytes(name.as_bytes())) {
+            } else if !self.is_any_in(name.as_bytes()) {
                 continue;
             }
             self.names.lock().insert(name.clone());
@@ -803,7 +866,9 @@ impl Needles {
     pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
         // Mark the values that a person gave as found, if they are here.
         self.note_given(entries);
-        let has = |value: &Needle| entries.iter().any(|(_, views)| value.is_in(views));
+        let contained = LazyCell::new(|| {
+            entries.iter().flat_map(|(_, views)| self.current_in(views)).collect::<HashSet<_>>()
+        });
 
         let mut found = Contained::default();
         for (name, views) in entries {
@@ -813,8 +878,9 @@ impl Needles {
                 let successor = key.as_ref().map(|key| self.current.get(key));
                 // A value that has moved to another key of the Secret, such as `previous`, belongs in an up-to-date
                 // copy, which also has the successor. It does not belong under the key that it has left.
-                let has_new =
-                    |new: &Needle| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
+                let has_new = |new: &Needle| {
+                    if key.as_deref() == Some(*name) { new.is_in(views) } else { contained.contains(new) }
+                };
                 let has_moved = || {
                     successor.is_some_and(|it| it.is_none_or(has_new))
                         && key.as_ref().is_some_and(|key| self.has_moved(key, value))
@@ -831,8 +897,13 @@ impl Needles {
             let encloses = |whole: &Needle| {
                 part.as_ref().is_some_and(|it| it != whole && is_word(it.0.expose(), whole.0.expose()))
             };
-            let is_current = self.current.values().any(|value| value.is_in(views) || encloses(value));
-            if self.old.iter().any(|old| is_old(old) || (!is_current && encloses(&old.1))) {
+            let CurrentLookup { values, index, .. } = self.of_current();
+            let is_current = self.current_in(views).next().is_some()
+                || part.iter().flat_map(|part| index.around(part)).any(|it| encloses(&values[it]));
+            let mut around = part.iter().flat_map(|part| self.of_old().around(part));
+            if self.of_old().within(views.all()).any(|it| is_old(&self.old[it]))
+                || (!is_current && around.any(|it| encloses(&self.old[it].1)))
+            {
                 found.old.push((*name).to_owned());
             } else if is_current {
                 found.current.push((*name).to_owned());

@@ -34,11 +34,6 @@ impl Moves {
 }
 
 impl Needles {
-    /// The names under which the Secret has `value` now.
-    fn places_of(&self, value: &Needle) -> impl Iterator<Item = &str> {
-        self.current.iter().filter(move |(_, it)| *it == value).map(|(name, _)| name.as_str())
-    }
-
     /// Whether the old `value` of `name` is meant to be where the Secret has it now. A credential that a second key
     /// has merely kept is not, because the readers of that key have received no new one.
     pub(super) fn has_moved(&self, name: &str, value: &Needle) -> bool {

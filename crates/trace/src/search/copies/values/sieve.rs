@@ -2,24 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use aho_corasick::AhoCorasick;
-use memchr::memmem::Finder;
-
-use super::{Needle, Needles, enclosable};
+use super::index::Index;
+use super::{Needles, enclosable};
 use crate::search::copies::views::Views;
 use crate::search::holders::literals::Parts;
 
-/// The bytes at the start of a value that are indexed. The automaton takes about ten times the size of its patterns.
-const INDEXED_BYTES: usize = 96;
-/// The fewest Secrets for which an automaton is built. For fewer, a search for each value with vector instructions is
-/// faster.
+/// The fewest Secrets that are sieved. Fewer are searched one by one, each with its own index.
 const MIN_SECRETS: usize = 12;
 
 pub(crate) struct Sieve<'a> {
     secrets: Vec<&'a Needles>,
-    /// `None` if every Secret is a candidate.
-    automaton: Option<AhoCorasick>,
-    /// The position in `secrets` for each of its patterns.
+    /// The values of all Secrets, or `None` if every Secret is a candidate.
+    index: Option<Index>,
+    /// The position in `secrets` for each value.
     owners: Vec<usize>,
 }
 
@@ -27,17 +22,13 @@ impl<'a> Sieve<'a> {
     pub(crate) fn new(secrets: Vec<&'a Needles>) -> Self {
         // The search for a given value also notes where that value occurs.
         if secrets.len() < MIN_SECRETS || secrets.iter().any(|it| !it.given.is_empty()) {
-            return Self { secrets, automaton: None, owners: Vec::new() };
+            return Self { secrets, index: None, owners: Vec::new() };
         }
 
-        let mut forms: Vec<Needle> = Vec::new();
-        let mut owners = Vec::new();
-        for (position, needles) in secrets.iter().enumerate() {
-            forms.extend(needles.all().flat_map(|it| it.escaped().chain([it.clone()])));
-            owners.resize(forms.len(), position);
-        }
-        let starts = forms.iter().map(|Needle(form)| &form.expose()[..form.len().min(INDEXED_BYTES)]);
-        Self { secrets, automaton: AhoCorasick::new(starts).ok(), owners }
+        let positions = secrets.iter().enumerate();
+        let owners = positions.flat_map(|(position, needles)| needles.all().map(move |_| position)).collect();
+        let index = Some(Index::new(secrets.iter().flat_map(|it| it.all())));
+        Self { secrets, index, owners }
     }
 
     /// Returns the positions of the traced Secrets whose values may be in the `parts` of an object without data, such
@@ -54,7 +45,7 @@ impl<'a> Sieve<'a> {
         parts: impl FnOnce() -> &'p Parts,
     ) -> BTreeSet<usize> {
         let all = || (0..self.secrets.len()).collect();
-        let Some(automaton) = &self.automaton else { return all() };
+        let Some(index) = &self.index else { return all() };
 
         let Parts { settings, records } = parts();
         let others = [settings, records].map(Views::of);
@@ -63,13 +54,9 @@ impl<'a> Sieve<'a> {
             if views.is_cut {
                 return all();
             }
-            for text in views.all().chain([name.as_bytes()]) {
-                found.extend(automaton.find_overlapping_iter(text).map(|it| self.owners[it.pattern()]));
-            }
-            if let Some(Needle(part)) = enclosable(name, views) {
-                let part = Finder::new(part.expose());
-                let encloses = |needles: &Needles| needles.all().any(|it| part.find(it.0.expose()).is_some());
-                found.extend((0..self.secrets.len()).filter(|position| encloses(self.secrets[*position])));
+            found.extend(index.within(views.all().chain([name.as_bytes()])).map(|it| self.owners[it]));
+            if let Some(part) = enclosable(name, views) {
+                found.extend(index.around(&part).map(|it| self.owners[it]));
             }
         }
         found
@@ -80,6 +67,7 @@ impl<'a> Sieve<'a> {
 mod tests {
     use coffer_providers::contract::SecretMap;
 
+    use super::super::Needle;
     use super::*;
 
     #[test]
@@ -88,8 +76,8 @@ mod tests {
             old: vec![(Some("key".to_owned()), Needle::new(value.as_bytes()).unwrap())],
             ..Needles::default()
         });
-        let empty = Needles::default();
-        let sieve = Sieve::new(secrets.iter().chain([&empty; MIN_SECRETS]).collect());
+        let other = Needles { old: vec![(None, Needle::new(b"other-value").unwrap())], ..Needles::default() };
+        let sieve = Sieve::new(secrets.iter().chain([&other; MIN_SECRETS]).collect());
         for (key, text, expected) in [
             ("file", "nothing of them", vec![]),
             ("file", "Zmlyc3QtdmFsdWU=", vec![0]),

@@ -426,3 +426,22 @@ fn a_credential_that_a_second_key_has_kept_is_an_old_value_there() {
         assert_eq!(needles.search(&Views::of(&data(after))).old, expected, "{after:?}");
     }
 }
+
+#[test]
+fn each_old_value_of_a_secret_with_many_keys_is_found() {
+    let data = |version: &str| -> SecretMap {
+        let entry =
+            |number| (format!("url-{number}"), format!("pg://app:{version}-value-{number}@db").into());
+        (0..2 * MAX_REMEMBERED).map(entry).collect()
+    };
+    let mut secret = Secret { data: data("new"), ..Secret::default() };
+    secret.lifetimes.retained.push(data("old"));
+    let subject = Subject { secret: Some(secret), ..absent_secret() };
+    let needles = ValueSearch::default().needles(&subject, &ReferenceTable::built_in());
+
+    let texts =
+        [("a", "old-value-999"), ("b", "b2xkLXZhbHVlLTk5OQ=="), ("c", "new-value-999"), ("d", "other")];
+    let found = needles.search(&texts.map(|(key, text)| (key, Views::new(text.as_bytes()))));
+    assert_eq!(found.old, ["a", "b"]);
+    assert_eq!(found.current, ["c"]);
+}

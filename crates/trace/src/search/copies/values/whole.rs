@@ -3,6 +3,8 @@
 //! The namespace chooses its values, so each comparison tests a guess. A search for parts would let it guess a secret
 //! byte by byte, and one for short values from a dictionary.
 
+use std::collections::HashSet;
+
 use coffer_inventory::credentials::{self, Clue};
 use coffer_inventory::words::names_credential;
 use coffer_providers::contract::SecretMap;
@@ -44,12 +46,14 @@ impl WholeValues {
         present: Option<&SecretMap>,
         earlier: impl Iterator<Item = &'a SecretMap>,
     ) -> Self {
-        let is_current = |value: &Needle| needles.current.values().any(|it| it == value);
-        let is_old = |value: &Needle| needles.old.iter().any(|(_, it)| it == value) && !is_current(value);
+        let is_current = |value: &Needle| needles.places_of(value).next().is_some();
+        let old: HashSet<_> = needles.old.iter().map(|(_, value)| value).collect();
+        let is_old = |value: &Needle| old.contains(value) && !is_current(value);
         let credentials = earlier.map(|data| choose(data.iter(), is_old)).filter(|it| !it.is_empty());
 
         // A copy of a key that has not changed says nothing about a rotation.
-        let replaced = Vec::from_iter(needles.old.iter().filter_map(|(name, _)| name.as_deref().map(key_of)));
+        let replaced: HashSet<_> =
+            needles.old.iter().filter_map(|(name, _)| name.as_deref().map(key_of)).collect();
         let entries = present.into_iter().flatten();
         let (changed, others): (Vec<_>, Vec<_>) =
             entries.partition(|(key, _)| replaced.contains(&key.as_str()));

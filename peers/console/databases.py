@@ -1,0 +1,1 @@
+../rotate/databases.py

@@ -1,0 +1,1 @@
+../rotate/processes.py

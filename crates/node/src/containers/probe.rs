@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coffer_http::tls::{Trust, client_config};
 use coffer_types::SecretBytes;
-use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Probe};
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction, HTTPHeader, LifecycleHandler, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::agent::Agent;
@@ -19,6 +19,8 @@ use crate::env::limits::{Budget, BudgetExceeded};
 pub(super) const POST_START_LIMIT: Duration = Duration::from_secs(3600);
 /// The least time between SIGTERM and SIGKILL, as in the kubelet.
 const SHORTEST_GRACE: Duration = Duration::from_secs(2);
+/// The most requests of an HTTP probe that is redirected, as in the kubelet.
+const MAX_REQUESTS: usize = 10;
 /// `SERVING` in gRPC's health protocol.
 const SERVING: i32 = 1;
 
@@ -65,6 +67,8 @@ enum ProbeError {
     NoHttpResponse(String),
     #[error("HTTP probe failed with statuscode: {0}")]
     HttpStatus(u16),
+    #[error("stopped after {MAX_REQUESTS} redirects")]
+    Redirects,
     #[error("the gRPC service is not serving")]
     NotServing,
     #[error("no supported handler")]
@@ -229,23 +233,12 @@ impl Target {
         let address = self.address(get.host.as_deref(), &get.port)?;
         let scheme = get.scheme.as_deref().unwrap_or("HTTP");
         let path = get.path.as_deref().unwrap_or_default().trim_start_matches('/');
-
-        // As in the kubelet, a probe does not verify the container's certificate.
-        let tls =
-            client_config(Trust::insecure(), None).map_err(|error| ProbeError::Client(error.to_string()))?;
-        let client = coffer_http::client_builder(tls, Arc::default())
-            .build()
-            .map_err(|error| ProbeError::Client(error.to_string()))?;
-
-        let mut request = client.get(format!("{scheme}://{address}/{path}"));
-        for header in get.http_headers.iter().flatten() {
-            request = request.header(&header.name, &header.value);
-        }
-        let response = request.send().await.map_err(|_| ProbeError::NoHttpResponse(address))?;
-        match response.status().as_u16() {
-            200..400 => Ok(()),
-            code => Err(ProbeError::HttpStatus(code)),
-        }
+        request(
+            format!("{scheme}://{address}/{path}"),
+            &address,
+            get.http_headers.as_deref().unwrap_or_default(),
+        )
+        .await
     }
 
     /// Returns the `host:port` of a probe. The host defaults to the pod's address, and the port may be given by name.
@@ -304,5 +297,79 @@ impl Target {
             .call::<Empty>("/runtime.v1.RuntimeService/StopContainer", request, left + cri::TIMEOUT)
             .await
             .map(drop)
+    }
+}
+
+/// Sends an HTTP probe. As in the kubelet, it does not verify certificates, and follows redirects only on the same host;
+/// one to another host is a success.
+async fn request(mut url: String, address: &str, headers: &[HTTPHeader]) -> Result<(), ProbeError> {
+    let tls =
+        client_config(Trust::insecure(), None).map_err(|error| ProbeError::Client(error.to_string()))?;
+    let client = coffer_http::client_builder(tls, Arc::default())
+        .build()
+        .map_err(|error| ProbeError::Client(error.to_string()))?;
+
+    for _ in 0..MAX_REQUESTS {
+        let request = headers
+            .iter()
+            .fold(client.get(&url), |request, header| request.header(&header.name, &header.value));
+        let response = request.send().await.map_err(|_| ProbeError::NoHttpResponse(address.to_owned()))?;
+
+        let location = response.headers().get(http::header::LOCATION).and_then(|value| value.to_str().ok());
+        let next = location.and_then(|location| response.url().join(location).ok());
+        match (response.status().as_u16(), next) {
+            (301..=303 | 307 | 308, Some(next)) if next.host() == response.url().host() => url = next.into(),
+            (200..400, _) => return Ok(()),
+            (code, _) => return Err(ProbeError::HttpStatus(code)),
+        }
+    }
+    Err(ProbeError::Redirects)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use hyper::server::conn::http1;
+    use hyper_util::rt::TokioIo;
+
+    use super::*;
+
+    async fn respond(
+        request: http::Request<hyper::body::Incoming>,
+    ) -> Result<http::Response<String>, Infallible> {
+        let elsewhere = format!("http://{}/down", request.headers()["host"].to_str().unwrap());
+        let (status, location) = match request.uri().path() {
+            "/up" if request.headers().contains_key("token") => (200, String::new()),
+            "/to-up" => (301, "up".to_owned()),
+            "/to-down" => (302, "/down".to_owned()),
+            "/loop" => (307, "/loop".to_owned()),
+            "/elsewhere" => (302, elsewhere.replace("127.0.0.1", "localhost")),
+            _ => (503, String::new()),
+        };
+        Ok(http::Response::builder().status(status).header("location", location).body(String::new()).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_redirect_on_the_same_host_has_the_result_of_its_target() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let service = hyper::service::service_fn(respond);
+                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            }
+        });
+
+        let headers = [HTTPHeader { name: "token".to_owned(), value: "example".to_owned() }];
+        for (path, expected) in [
+            ("to-up", None),
+            ("elsewhere", None),
+            ("to-down", Some("HTTP probe failed with statuscode: 503")),
+            ("loop", Some("stopped after 10 redirects")),
+        ] {
+            let result = request(format!("http://{address}/{path}"), &address, &headers).await;
+            assert_eq!(result.err().map(|error| error.to_string()).as_deref(), expected, "{path}");
+        }
     }
 }

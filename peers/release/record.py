@@ -202,7 +202,7 @@ class Recorder:
         self.retry(*self.kubectl, "annotate", "es/db", "force-sync=1")
         for _ in range(2):
             self.retry(*self.coffer, "keys", "rotate", "--wait", KUBECONFIG)
-        # Otherwise a rotation would start by itself once the recording is a week old.
+        # The recording needs a schedule that never starts a rotation.
         self.retry(*self.coffer, "keys", "init", "--rotation-interval=876000h", KUBECONFIG)
         self.retry(*self.kubectl, "label", "etcdencryptionconfig/default", "fixture=true")
         self.retry(*self.coffer, "trace", "secret/db", KUBECONFIG)

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::TransformError;
+use crate::{Cause, TransformError};
 
 /// Why a value could not be encrypted or decrypted: one message, or one for each provider and key that was tried.
 ///
@@ -10,24 +10,23 @@ use crate::TransformError;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     texts: Vec<Cow<'static, str>>,
-    is_wrong_key: bool,
-    is_kms_failure: bool,
+    cause: Cause,
 }
 
 impl Failure {
     /// Creates a failure with a single message.
     pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
-        Self { texts: vec![text.into()], is_wrong_key: false, is_kms_failure: false }
+        Self { texts: vec![text.into()], cause: Cause::Other }
     }
 
     /// Creates the failure of a cipher whose key does not decrypt the value.
     pub(crate) fn wrong_key(text: &'static str) -> Self {
-        Self { is_wrong_key: true, ..Self::new(text) }
+        Self { cause: Cause::WrongKey, ..Self::new(text) }
     }
 
     /// Creates the failure of a KMS plugin that has not provided a data key.
     pub(crate) fn of_kms(text: impl Into<Cow<'static, str>>) -> Self {
-        Self { is_kms_failure: true, ..Self::new(text) }
+        Self { cause: Cause::Kms, ..Self::new(text) }
     }
 
     /// Returns the status label for metrics: the code of the first gRPC error that a message contains,
@@ -40,10 +39,9 @@ impl Failure {
 
     /// Combines the messages of several failures in order. Returns `None` for an empty list.
     pub fn join(failures: Vec<Self>) -> Option<Self> {
-        let is_wrong_key = failures.iter().any(|failure| failure.is_wrong_key);
-        let is_kms_failure = failures.iter().any(|failure| failure.is_kms_failure);
+        let cause = failures.iter().map(|failure| failure.cause).max()?;
         let texts: Vec<_> = failures.into_iter().flat_map(|failure| failure.texts).collect();
-        (!texts.is_empty()).then_some(Self { texts, is_wrong_key, is_kms_failure })
+        Some(Self { texts, cause })
     }
 }
 
@@ -60,7 +58,7 @@ impl From<Failure> for TransformError {
             [single] => single.clone().into_owned(),
             several => format!("[{}]", several.join(", ")),
         };
-        Self { message, is_wrong_key: failure.is_wrong_key, is_kms_failure: failure.is_kms_failure }
+        Self { message, cause: failure.cause }
     }
 }
 

@@ -56,4 +56,4 @@ pub use observe::{Successes, TransformObserver, Watched, WatchedList};
 pub use prefix::{Entry, PrefixList};
 pub use provider::{ENCRYPTED_PREFIX, Provider, StoredUnder, describe};
 pub use secretbox::Secretbox;
-pub use transformer::{Plain, TransformError, Transformer};
+pub use transformer::{Cause, Plain, TransformError, Transformer};

@@ -30,16 +30,25 @@ pub struct Plain {
 pub struct TransformError {
     /// Upstream's message.
     pub message: String,
-    /// Whether a cipher has tried the key that the value names, and failed: the key differs, or the value is damaged
-    /// or belongs to another etcd key.
-    pub is_wrong_key: bool,
-    /// Whether a KMS plugin has not provided the value's data key, which says nothing about the value.
-    pub is_kms_failure: bool,
+    /// What has failed.
+    pub cause: Cause,
+}
+
+/// The cause of a [`TransformError`]. If several providers fail, the greatest counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// Anything else, such as a value that no provider recognizes.
+    Other,
+    /// A cipher has tried the key that the value names: the key differs, or the value is damaged or belongs to another
+    /// etcd key.
+    WrongKey,
+    /// A KMS plugin has not provided the value's data key, which says nothing about the value.
+    Kms,
 }
 
 impl TransformError {
     /// Creates an error that no cipher has caused.
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_wrong_key: false, is_kms_failure: false }
+        Self { message: message.into(), cause: Cause::Other }
     }
 }

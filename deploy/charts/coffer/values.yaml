@@ -417,7 +417,7 @@ restarter:
   podDisruptionBudget: *podDisruptionBudget
   networkPolicy: *networkPolicy
 
-# `coffer keys run`. Run `coffer keys init` first.
+# `coffer keys run`. Run `coffer keys init` once the agents run.
 keyManager:
   create: false
   # Defaults to the release's.

@@ -127,7 +127,16 @@ fn the_standalone_guide_restores_a_backup_from_after_three_rotations() {
     let [restore, recover, up] = <[String; 3]>::try_from(guide(2)).expect("three commands");
     shown(new, &restore, 0);
     shown(new, &recover, 0);
+
+    // The backup's own escrow is only seconds old, but nobody keeps it here.
+    let mut forgetful = start(new, "up");
+    assert!(shown(new, &rotate, 1).contains("there is no escrow"));
+    forgetful.terminate();
+    forgetful.wait();
+    std::fs::remove_file(new.join("up.log")).expect("a log");
+
     let _restored = start(new, &up);
+    assert!(shown(new, &rotate, 0).contains("key_4"));
     assert!(shown(new, "run --env-from secret/db -- /usr/bin/printenv PASSWORD", 0).contains("example"));
 }
 

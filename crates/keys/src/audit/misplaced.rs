@@ -3,7 +3,7 @@
 //! aesgcm and KMS plugins authenticate a value with its etcd key, so it decrypts only under the original one, which
 //! can be found by trying the others. Values of aescbc and secretbox decrypt anywhere; `place.rs` checks those.
 
-use coffer_crypto::Provider;
+use coffer_crypto::{Cause, Provider};
 use coffer_store::stored_resource::stored_resource;
 
 use super::report::Tally;
@@ -46,7 +46,7 @@ impl Suspects {
         let provider = info.under.as_ref().map(|under| under.provider);
         let is_bound_to_key = matches!(provider, Some(Provider::AesGcm | Provider::KmsV1 | Provider::KmsV2));
         // Any other error is the same under every etcd key, and a plugin that does not respond is not called again.
-        let may_decrypt = matches!(verdict, Verdict::Undecryptable(error) if error.is_wrong_key);
+        let may_decrypt = matches!(verdict, Verdict::Undecryptable(error) if error.cause == Cause::WrongKey);
         let has_room = self.copies.len() < MAX_SUSPECTS && self.bytes + stored.len() <= MAX_SUSPECT_BYTES;
         if is_bound_to_key && has_room && may_decrypt {
             self.bytes += stored.len();

@@ -211,7 +211,7 @@ impl Tally {
         copies.live += 1;
         copies.bytes += bytes as u64;
 
-        let wrong_key = matches!(&verdict, Verdict::Undecryptable(error) if error.is_wrong_key);
+        let wrong_key = matches!(&verdict, Verdict::Undecryptable(error) if error.cause == coffer_crypto::Cause::WrongKey);
         let (problem, reason) = match verdict {
             Verdict::Good => return,
             Verdict::OldKey => {

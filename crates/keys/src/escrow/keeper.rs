@@ -39,6 +39,9 @@ pub struct Keeper {
     /// The encrypted keys that the Lease should hold. They are kept here to survive a deletion of the Lease and a
     /// restore of etcd.
     wanted: Option<Record>,
+    /// Whether this process has written the Lease. It does so at its start, because a Lease that is older than the API
+    /// server may only be part of a restored backup.
+    has_renewed: bool,
     outages: Outages,
 }
 
@@ -46,7 +49,17 @@ impl Keeper {
     /// `file` is the EncryptionConfiguration of the API server on `node`.
     pub fn new(api: Api, node: String, file: PathBuf, recipients: Recipients, clock: Arc<dyn Clock>) -> Self {
         let outages = Outages::new("escrow", clock.clone());
-        Self { api, node, file, recipients, clock, seen: KeyFile::default(), wanted: None, outages }
+        Self {
+            api,
+            node,
+            file,
+            recipients,
+            clock,
+            seen: KeyFile::default(),
+            wanted: None,
+            has_renewed: false,
+            outages,
+        }
     }
 
     /// Checks at each interval until the future is dropped, and passes each result to `report`.
@@ -91,7 +104,7 @@ impl Keeper {
         let now = self.clock.now();
         let is_up_to_date = stored
             .is_some_and(|stored| stored.record == record && stored.is_confirmed_within(HEARTBEAT, now));
-        if is_up_to_date {
+        if is_up_to_date && self.has_renewed {
             return Ok(());
         }
 
@@ -99,11 +112,14 @@ impl Keeper {
             "metadata": {"name": key.name, "labels": {ESCROW: "true"}, "annotations": {ESCROW: json!(record).to_string()}},
             "spec": {"holderIdentity": self.node, "renewTime": rfc3339_micro(now)},
         });
-        let Some(object) = object else { return Ok(create(&self.api, &LEASES, lease).await?) };
-
-        // An earlier process may still be running. The precondition keeps this one from overwriting its parts.
-        lease["metadata"]["resourceVersion"] = object["metadata"]["resourceVersion"].clone();
-        self.api.merge_patch::<Json>(&LEASES, &key, "", &lease, FIELD_MANAGER).await?;
+        if let Some(object) = object {
+            // An earlier process may still be running. The precondition keeps this one from overwriting its parts.
+            lease["metadata"]["resourceVersion"] = object["metadata"]["resourceVersion"].clone();
+            self.api.merge_patch::<Json>(&LEASES, &key, "", &lease, FIELD_MANAGER).await?;
+        } else {
+            create(&self.api, &LEASES, lease).await?;
+        }
+        self.has_renewed = true;
         Ok(())
     }
 

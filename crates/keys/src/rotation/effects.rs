@@ -11,7 +11,7 @@ use super::agent::shows_kms;
 use super::kinds::{Config, get_request};
 use super::layout::{KeyId, Plan, Rule, managed};
 use super::machine::{Policy, Strategy};
-use super::saved_keys::has_escrow;
+use super::report::escrow_recipients;
 use super::spec::{Spec, format_millis};
 use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
 
@@ -73,7 +73,9 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
     lines.extend(describe_rotation(&spec, &policy, rules));
 
     // Random keys cannot be derived again, so without an escrow they are lost with the nodes.
-    if policy.strategy == Strategy::Random && !has_escrow(current.as_ref(), &escrows) {
+    let has_escrow =
+        !escrows.is_empty() || current.is_some_and(|config| !escrow_recipients(&config).is_empty());
+    if policy.strategy == Strategy::Random && !has_escrow {
         lines.push("Make new backups depend on keys that only the nodes have, unless the agents have an --escrow-recipient.".to_owned());
     }
     Ok(lines)

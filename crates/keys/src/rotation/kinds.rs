@@ -55,8 +55,11 @@ impl Config {
         let object: Json =
             api.get(&CONFIGS, &ObjectKey::new("", CONFIG_NAME)).await?.ok_or(Error::NotConfigured)?;
         let invalid = |error| Error::Rejected(format!("cannot decode the EtcdEncryptionConfig: {error}"));
-        let spec = Spec::deserialize(&object["spec"]).map_err(invalid)?;
+        let mut spec = Spec::deserialize(&object["spec"]).map_err(invalid)?;
         let status = Option::<Status>::deserialize(&object["status"]).map_err(invalid)?.unwrap_or_default();
+        if status.standby_has_reported {
+            spec.default_to_ready_approval();
+        }
         Ok(Self { object, spec, status })
     }
 

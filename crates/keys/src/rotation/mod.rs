@@ -44,5 +44,6 @@ pub use changes::crds_installed;
 pub use identity::Identity;
 pub use kinds::{CRDS, ROOT_SECRET};
 pub use material::generate;
+pub use spec::ActivationPolicy;
 pub(crate) use status::KMS_HEALTHY;
 pub use status::{Condition, DeployState, HistoryEntry};

@@ -13,7 +13,7 @@ pub use super::kms::{KeyUse, Kms, KmsKey};
 use super::layout::{KeyId, distinct, names};
 use super::machine::{Approval, Request, Strategy};
 use super::role::{self, Role};
-use super::spec::format_millis;
+use super::spec::{ActivationPolicy, format_millis};
 use super::status::{
     Condition, DeployState, HistoryEntry, NodeKey, NodeStatus, STALE_AFTER, Status, is_recent,
 };
@@ -150,7 +150,7 @@ pub struct Pairing {
     /// A digest of the root secret, for comparing two sites; empty without a valid root.
     pub root_check_value: String,
     /// How a new key is approved for writing: `timed-approval`, `manual` or `ready-approval`.
-    pub activation_policy: String,
+    pub activation_policy: ActivationPolicy,
     /// How long a new key waits before it writes, if the policy is `timed-approval`.
     pub approval_delay: Option<String>,
     /// The earliest time at which `timed-approval` lets the waiting key write.
@@ -221,7 +221,7 @@ pub struct Preview {
     /// The keys that are then removed, if the audit finds them unused.
     pub pruned: Vec<String>,
     /// How the new key must be approved before it writes, such as `manual`; `None` if it needs no approval.
-    pub approval: Option<String>,
+    pub approval: Option<ActivationPolicy>,
     /// The resources to rewrite.
     pub resources: Vec<String>,
     /// The number of objects at the last audit.
@@ -261,7 +261,7 @@ impl Report {
     pub(super) fn of(config: &Config, status: &Status) -> Self {
         let spec = &config.spec;
         let state = &status.rotation;
-        let policy = spec.policy_of_site(config.paused(), status.standby_has_reported).ok();
+        let policy = spec.policy(config.paused()).ok();
         // A user's request is pending until the manager has recorded its ID in the status.
         let pending_request = config.request().map(|(id, _)| id.to_owned()).filter(|id| *id != state.request);
 
@@ -419,7 +419,7 @@ impl Report {
             promoted: [&key].into_iter().chain(others.iter().map(|other| &other.name)).cloned().collect(),
             pruned: expired.map(|(_, other)| other.name.clone()).collect(),
             key,
-            approval: approval.map(|pairing| pairing.activation_policy.clone()),
+            approval: approval.map(|pairing| pairing.activation_policy),
             resources: self.resources.clone(),
             objects,
             migration_seconds: objects.map(|objects| objects.div_ceil(self.migration.rate.into())),
@@ -442,7 +442,7 @@ fn pairing(config: &Config, strategy: Option<Strategy>) -> Option<Pairing> {
         dimension: settings.dimension.clone(),
         root_secret: settings.root_secret().to_owned(),
         root_check_value: config.status.keyring.root_check_value.clone(),
-        activation_policy: settings.activation_policy(config.status.standby_has_reported).to_owned(),
+        activation_policy: settings.activation_policy(),
         approval_delay: delay.map(|_| settings.approval_delay.clone()),
         approval_at: unapproved.and_then(|target| target.added_at?.checked_add(delay?).ok()),
         preparation: state.preparation_millis.map(format_millis),

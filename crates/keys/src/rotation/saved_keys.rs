@@ -9,9 +9,9 @@ use serde::Deserialize as _;
 use serde_json::Value as Json;
 
 use super::Error;
-use super::kinds::Config;
+use super::agent::Metrics;
+use super::kinds::{Config, get_request};
 use super::machine::{Policy, Strategy};
-use super::report::escrow_recipients;
 use super::spec::Spec;
 use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
 
@@ -47,14 +47,18 @@ pub async fn outdates_saved_keys(api: &Api, change: Change<'_>, now: Timestamp) 
         return Ok(false);
     }
 
-    let mut escrows = NodeEscrow::list(api).await?;
-    escrows.retain(|escrow| escrow.is_confirmed_within(STALE_AFTER, now));
-    Ok(!has_escrow(current.as_ref(), &escrows))
+    Ok(!has_escrow(api, now).await?)
 }
 
-/// Whether some agent keeps an escrow: in its report or, before it has reported, in one of the `current` Leases.
-pub(super) fn has_escrow(config: Option<&Config>, current: &[NodeEscrow]) -> bool {
-    !current.is_empty() || config.is_some_and(|config| !escrow_recipients(config).is_empty())
+/// Whether some agent keeps an escrow. A restored backup has the Leases of agents that no longer run, so only a renewal
+/// since the API server's start counts, if the caller may read that time.
+async fn has_escrow(api: &Api, now: Timestamp) -> Result<bool, Error> {
+    let metrics = api.client().request_text(get_request("/metrics")?).await.unwrap_or_default();
+    let started = Metrics::parse(&metrics).started_micros;
+    Ok(NodeEscrow::list(api).await?.iter().any(|escrow| {
+        escrow.is_confirmed_within(STALE_AFTER, now)
+            && escrow.confirmed_at.is_some_and(|at| started <= at.as_microsecond())
+    }))
 }
 
 /// The settings, if they are valid and generate random keys.

@@ -1,10 +1,11 @@
 //! The spec of the EtcdEncryptionConfig: its defaults and rules.
 
+use std::fmt;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use coffer_types::go::duration;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::file::KeyFile;
@@ -64,9 +65,29 @@ pub(super) struct Deterministic {
     pub(super) dimension: String,
     pub(super) derivation_algorithm: String,
     root_secret_ref: Json,
-    /// Defaults to timed approval until a Standby has reported, and to ready approval from then on.
-    activation_policy: Option<String>,
+    /// `None` for the default, which [`Spec::default_to_ready_approval`] changes.
+    activation_policy: Option<ActivationPolicy>,
     pub(super) approval_delay: String,
+}
+
+/// When a derived key may become the write key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ActivationPolicy {
+    /// After the approval delay.
+    #[serde(rename = "timed-approval")]
+    Timed,
+    /// After `coffer keys approve`.
+    #[serde(rename = "manual")]
+    Manual,
+    /// When the Standby has loaded it.
+    #[serde(rename = "ready-approval")]
+    Ready,
+}
+
+impl fmt::Display for ActivationPolicy {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(out)
+    }
 }
 
 impl Default for Deterministic {
@@ -106,13 +127,13 @@ impl Spec {
         NonZeroU32::new(rate).unwrap_or(NonZeroU32::MIN)
     }
 
-    /// Validates the spec and converts it for the state machine. The error names the field and the broken rule.
-    pub(super) fn policy(&self, paused: bool) -> Result<Policy, String> {
-        self.policy_of_site(paused, false)
+    /// Makes a new key wait for the Standby, unless the spec names a policy.
+    pub(super) fn default_to_ready_approval(&mut self) {
+        self.deterministic.activation_policy.get_or_insert(ActivationPolicy::Ready);
     }
 
-    /// As [`Self::policy`], with the default approval of a site whose Standby has or has not reported.
-    pub(super) fn policy_of_site(&self, paused: bool, standby_has_reported: bool) -> Result<Policy, String> {
+    /// Validates the spec and converts it for the state machine. The error names the field and the broken rule.
+    pub(super) fn policy(&self, paused: bool) -> Result<Policy, String> {
         let interval = Some(parse_duration("rotationInterval", &self.rotation_interval)?)
             .filter(|interval| !interval.is_zero());
         require(
@@ -128,7 +149,7 @@ impl Spec {
             // The KMS follower ignores the strategy. It reads only the pause and the prune delay.
             ("kms", None) => (Strategy::Random, "kms".to_owned()),
             ("aesgcm", Some(settings)) => (
-                Strategy::Deterministic(settings.approval(interval, standby_has_reported)?),
+                Strategy::Deterministic(settings.approval(interval)?),
                 format!("{:?}/{:?}", settings.group, settings.dimension),
             ),
             _ => {
@@ -184,15 +205,13 @@ impl Deterministic {
         self.root_secret_ref["name"].as_str().filter(|name| !name.is_empty()).unwrap_or(ROOT_SECRET)
     }
 
-    /// The name of the policy that is in effect.
-    pub(super) fn activation_policy(&self, standby_has_reported: bool) -> &str {
-        let default = if standby_has_reported { "ready-approval" } else { "timed-approval" };
-        self.activation_policy.as_deref().unwrap_or(default)
+    pub(super) fn activation_policy(&self) -> ActivationPolicy {
+        self.activation_policy.unwrap_or(ActivationPolicy::Timed)
     }
 
     /// Validates the settings of derived keys, and returns how a new key is approved. `interval` is the time between
     /// rotations.
-    fn approval(&self, interval: Option<Duration>, standby_has_reported: bool) -> Result<Approval, String> {
+    fn approval(&self, interval: Option<Duration>) -> Result<Approval, String> {
         for (field, value, longest) in
             [("replicationGroupID", &self.group, 253), ("dimension", &self.dimension, 63)]
         {
@@ -208,16 +227,14 @@ impl Deterministic {
         }
 
         let delay = parse_duration("deterministic.approvalDelay", &self.approval_delay)?;
-        match self.activation_policy(standby_has_reported) {
-            "timed-approval" => require(
+        match self.activation_policy() {
+            ActivationPolicy::Timed => require(
                 interval.is_none_or(|interval| delay < interval),
                 "deterministic.approvalDelay: must be below rotationInterval",
             )
             .map(|()| Approval::Timed(delay)),
-            "manual" => Ok(Approval::Manual),
-            "ready-approval" => Ok(Approval::Ready),
-            _ => Err("spec.deterministic.activationPolicy: must be timed-approval, manual or ready-approval"
-                .into()),
+            ActivationPolicy::Manual => Ok(Approval::Manual),
+            ActivationPolicy::Ready => Ok(Approval::Ready),
         }
     }
 }

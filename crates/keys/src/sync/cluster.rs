@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::{cluster_id, is_target_full};
+use super::kms_gate::KmsGate;
 use super::promotion::Promotion;
 use super::{Error, KeyProof, Link, Replicator, Rules, Side, kms_probe, load_rules, surplus};
 use crate::pair::{self, KmsReport, MarkerStatus, Problem, Reason, StandbyReport};
@@ -102,6 +103,7 @@ impl Standby<'_> {
         }
         self.mark().await?;
         if assumes_keys {
+            self.replicator.kms_gate.get_or_init(|| KmsGate::new(self.api.clone()));
             // The Standby gets an empty report of its own (`NO_REPORT`), which outlasts even a promotion by hand.
             publish(&self.api, pair::REPORT, Some(json!({}))).await?;
         }
@@ -217,7 +219,9 @@ impl Standby<'_> {
                 problem: observed.problem,
                 ..MarkerStatus::default()
             };
-            let mut status = self.replicator.rules().published(status);
+            let rules = self.replicator.rules();
+            let mut status = rules.published(status);
+            rules.publish_settings(&mut status);
             if let Some(summary) = self.replicator.surplus.summary() {
                 status[surplus::FIELD] = json!(summary);
             }

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use coffer_runtime::api::{Api, ObjectKey, SECRETS};
+use bytes::Bytes;
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_store::kv::{KeyValue, Revision};
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
@@ -96,7 +97,7 @@ async fn observe(
     let write_hashes = writers.as_ref().map(|writers| writers.key_id_hashes.clone());
     scans.observe(revision, writers, link.clock.monotonic());
 
-    let failure = read_failure(standby).await;
+    let failure = read(standby).await.err().as_ref().map(advice);
     // If the probe has changed meanwhile, the API server may have read it under another key.
     if stored_probe(link).await?.is_none_or(|probe| probe.mod_revision != revision) {
         return Ok(());
@@ -114,23 +115,32 @@ async fn observe(
 }
 
 async fn stored_probe(link: &Link) -> Result<Option<KeyValue>, Error> {
-    link.get(Side::Target, link.key(&format!("secrets/kube-system/{KMS_PROBE}"))).await
+    link.get(Side::Target, key(link)).await
 }
 
-/// Reads the test Secret [`KMS_PROBE`] through the Standby's API server, and returns a message with advice if that
-/// fails.
-async fn read_failure(standby: &Api) -> Option<String> {
+/// The etcd key of the test Secret.
+pub(super) fn key(link: &Link) -> Bytes {
+    link.key(&format!("secrets/kube-system/{KMS_PROBE}"))
+}
+
+/// Reads the test Secret through the Standby's API server.
+pub(super) async fn read(standby: &Api) -> Result<(), ApiError> {
+    let found = standby.get::<IgnoredAny>(&SECRETS, &ObjectKey::new("kube-system", KMS_PROBE)).await?;
+    found.map(drop).ok_or_else(|| ApiError { code: 404, ..ApiError::unreachable("not found") })
+}
+
+/// Describes a failure of [`read`], and what to do about it.
+pub(super) fn advice(error: &ApiError) -> String {
     let probe = ObjectKey::new("kube-system", KMS_PROBE);
-    match standby.get::<IgnoredAny>(&SECRETS, &probe).await {
-        Ok(Some(_)) => None,
-        Ok(None) => Some(format!("the Standby's API server does not find the Secret {probe}")),
-        Err(error) if error.code == 403 => Some(format!(
+    match error.code {
+        404 => format!("the Standby's API server does not find the Secret {probe}"),
+        403 => format!(
             "the replicator may not read the Secret {probe} on the Standby; apply deploy/sync/rbac.yaml there, or \
              upgrade the chart"
-        )),
-        Err(error) => Some(format!(
-            "the Standby cannot read the Secret {probe}; check that its KMS has the new key: {error}"
-        )),
+        ),
+        _ => {
+            format!("the Standby cannot read the Secret {probe}; check that its KMS has the new key: {error}")
+        }
     }
 }
 

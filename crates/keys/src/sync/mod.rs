@@ -25,6 +25,7 @@ mod evidence;
 mod follow;
 mod gate;
 mod history;
+mod kms_gate;
 mod kms_probe;
 mod metrics;
 mod monitor;
@@ -62,7 +63,7 @@ pub use plan::{Harm, Plan, PlanId, plan};
 pub use replicator::{Options, Replicator};
 pub use report::check;
 pub use rule_maps::load_rules;
-pub use rules::{Decision, LOCAL_NAMESPACES, Preset, Rule, RuleKind, Rules};
+pub use rules::{Decision, LOCAL_NAMESPACES, MarkerSettings, Preset, Rule, RuleKind, Rules};
 
 /// The connections to the etcd of both sites, with the settings that all replication code shares.
 #[derive(Clone)]

@@ -22,6 +22,7 @@ use super::diff::Cursor;
 use super::{Error, Link, Rules, Side, printable};
 use crate::kms_health::KmsHealth;
 use crate::pair::key_label;
+use crate::rotation::{KMS_HEALTHY, report};
 
 /// How often the objects for a test read on the Standby are chosen, if one changes before its API server has read it.
 const ATTEMPTS: usize = 3;
@@ -29,7 +30,7 @@ const ATTEMPTS: usize = 3;
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 const KMS_FAILURE: &str = "The Standby's KMS does not work, so its API server can read Secrets only until it \
-    restarts. For the cause, run there: kubectl get --raw /readyz/kms-providers";
+    restarts. For the cause, run on each of its servers: kubectl get --raw /readyz/kms-providers";
 
 /// Whether the Standby's API server decrypts what the Standby stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -121,9 +122,10 @@ pub(super) async fn needs_kms(link: &Link, rules: &Rules) -> Result<bool, Error>
     Ok(samples(link, rules).await?.iter().any(|sample| sample.is_under_kms))
 }
 
-/// Queries the server's readiness check of its KMS plugins.
+/// Queries the server's readiness check of its KMS plugins. The key manager, if there is one, knows the other servers'.
 async fn check_kms(standby: &Api, clock: &dyn Clock) -> Result<Readability, ApiError> {
     match KmsHealth::read(standby.client(), clock).await {
+        Ok(KmsHealth::Works) if has_failing_node(standby, clock).await => Ok(Readability::KmsUnavailable),
         Ok(KmsHealth::Works) => Ok(Readability::Proven),
         Ok(KmsHealth::Fails) => Ok(Readability::KmsUnavailable),
         Ok(KmsHealth::Absent) => {
@@ -134,6 +136,15 @@ async fn check_kms(standby: &Api, clock: &dyn Clock) -> Result<Readability, ApiE
         }
         Err(error) => Err(ApiError::unreachable(format!("cannot check the Standby's KMS: {error}"))),
     }
+}
+
+async fn has_failing_node(standby: &Api, clock: &dyn Clock) -> bool {
+    let Ok(Some(status)) = report::status(standby).await else { return false };
+    status.is_current(clock.now())
+        && status
+            .conditions
+            .iter()
+            .any(|condition| condition.kind == KMS_HEALTHY && condition.status == "False")
 }
 
 /// Reads each sample through the Standby's API server.

@@ -1,7 +1,7 @@
 //! Supervises replication: chooses between resuming and a full copy, retries failures and observes both sites.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coffer_runtime::metrics::Registry;
@@ -15,6 +15,7 @@ use super::checkpoint::{self, Checkpoint};
 use super::evidence::PairEvidence;
 use super::gate::Gate;
 use super::history::History;
+use super::kms_gate::KmsGate;
 use super::metrics::Metrics;
 use super::report::refusal;
 use super::stall::Stall;
@@ -115,6 +116,8 @@ pub struct Replicator {
     pub(super) withheld: Mutex<Withheld>,
     pub(super) surplus: Surplus,
     pub(super) observed: Mutex<Observation>,
+    /// Set if the sites' keys are only assumed, and the Standby's API server can test them.
+    pub(super) kms_gate: OnceLock<KmsGate>,
 }
 
 impl Replicator {
@@ -135,6 +138,7 @@ impl Replicator {
             withheld: Mutex::default(),
             surplus: Surplus::default(),
             observed: Mutex::default(),
+            kms_gate: OnceLock::new(),
         }
     }
 

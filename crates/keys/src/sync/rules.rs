@@ -4,6 +4,7 @@ mod controllers;
 mod fence;
 mod inherit;
 mod kinds;
+mod marker;
 mod preset;
 mod scope;
 
@@ -12,6 +13,7 @@ use coffer_store::kv::prefix_end;
 use coffer_store::stored_resource::stored_resource;
 use inherit::{INHERITED, InheritedSettings};
 use kinds::{KINDS, Kind, Treatment};
+pub use marker::MarkerSettings;
 pub use preset::Preset;
 pub(super) use scope::Scope;
 use serde::{Deserialize, Serialize};

@@ -17,7 +17,7 @@ use super::plan::{Harm, Plan, PlanId};
 use super::rules::{BUNDLES, Scope};
 use super::surplus::is_surplus;
 use super::volumes::{is_ephemeral, is_volume};
-use super::{Error, Link, Options, Rules, printable};
+use super::{Error, Link, Options, Rules, kms_probe, printable};
 
 /// How many earlier positions of replication a checkpoint keeps, to recognize the values that they wrote. Each
 /// compaction that interrupts a copy adds one, and a value whose position was dropped needs approval.
@@ -281,10 +281,10 @@ impl Survey {
     }
 }
 
-/// Whether changes of this key reach the Standby in the source's order. Seed bundles can overtake other changes, and
-/// PersistentVolumes can wait for their claims.
+/// Whether changes of this key reach the Standby in the source's order. Seed bundles and the KMS probe can overtake
+/// other changes, and PersistentVolumes can wait for their claims.
 fn is_ordered(link: &Link, key: &[u8]) -> bool {
-    !key.starts_with(&link.key(BUNDLES)) && !is_volume(link, key)
+    !key.starts_with(&link.key(BUNDLES)) && key != kms_probe::key(link) && !is_volume(link, key)
 }
 
 /// Finds a sign that the sites are swapped: the source has nothing to copy, while the target has a key of its own in a
@@ -385,6 +385,8 @@ impl Classifier {
         match entry {
             Entry::Missed(_) => Verdict::Harmless,
             Entry::Both { source, target } if source.value == target.value => Verdict::Settled,
+            // The probe holds no data, and can be ahead of the checkpoint.
+            _ if *entry.key() == kms_probe::key(link) => Verdict::Harmless,
             Entry::Both { source, target } if rules.is_twin(source, target) => Verdict::Settled,
             Entry::Both { source, target } => {
                 let [source_plain, target_plain] =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coffer_store::kv::{Compare, KvError, Revision, Txn};
+use coffer_store::kv::{Compare, KeyValue, KvError, Revision, Txn};
 use parking_lot::Mutex;
 
 use super::batch::{self, Change};
@@ -138,6 +138,10 @@ impl<'a> Writer<'a> {
     /// Writes one transaction, and retries until it succeeds. It first waits until the Standby can decrypt the values,
     /// and deletes objects that have the name of an arriving one but another UID.
     async fn transact(&self, mut changes: Vec<Change>, checkpoint: Option<&Checkpoint>) -> Result<(), Error> {
+        if let Some(kms_gate) = self.replicator.kms_gate.get() {
+            kms_gate.admit(self, &changes).await?;
+        }
+
         let mut races = 0;
         loop {
             let gate = self.gate().await?;
@@ -249,6 +253,16 @@ impl<'a> Writer<'a> {
     async fn is_superseded(&self, change: &Change) -> Result<bool, Error> {
         let current = self.link.get(Side::Source, change.key.clone()).await?;
         Ok(current.is_none_or(|current| current.mod_revision > change.revision))
+    }
+
+    /// Copies the source's `item` ahead of the changes that wait, unless the target has it.
+    pub(super) async fn forward(&self, item: KeyValue) -> Result<(), Error> {
+        let stored = self.link.get(Side::Target, item.key.clone()).await?;
+        if stored.is_none_or(|stored| stored.value != item.value) {
+            let change = [Change::put(item)];
+            while !self.write(&*self.gate().await?, &change, &[], None).await? {}
+        }
+        Ok(())
     }
 
     /// Copies the latest seed bundles ahead of a value that the Standby cannot decrypt yet, because it may need one of

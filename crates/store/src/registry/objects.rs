@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coffer_crypto::Provider;
+use coffer_crypto::{Cause, Provider};
 use coffer_types::meta::Meta;
 use coffer_types::{SecretBytes, Status, Value};
 
@@ -76,9 +76,9 @@ impl Objects {
     pub(crate) fn open(&self, kv: &KeyValue) -> Result<Opened, ReadError> {
         let plain =
             self.encryption.current().transformer.from_storage(&kv.value, &kv.key).map_err(|error| {
-                match error.is_kms_failure {
-                    true => ReadError::Kms(error.message),
-                    false => ReadError::Transform(error.message),
+                match error.cause {
+                    Cause::Kms => ReadError::Kms(error.message),
+                    Cause::WrongKey | Cause::Other => ReadError::Transform(error.message),
                 }
             })?;
         let stale = plain.stale;

@@ -8,7 +8,7 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::time::Clock;
 use serde_json::json;
 
-use super::cluster::{Cluster, paused};
+use super::cluster::{Cluster, Escrow, paused};
 use super::flags::rotation::{Approve, Change, Pause, Rollback, Rotate, Wait};
 use super::output as print;
 use super::serve::is_embedded;
@@ -47,7 +47,7 @@ pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit
     }
 
     let mut report = active_report(cluster).await?;
-    require_saved_keys(cluster, flags, saved_keys::Change::Rotate).await?;
+    cluster.check_escrow(saved_keys::Change::Rotate, escrow(flags)).await?;
     if !flags.emergency && !flags.change.dry_run {
         report = cluster.after_queued_rollback(report, flags.change.wait.timeout).await?;
     }
@@ -59,25 +59,12 @@ pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit
     submit(cluster, &report, request, &flags.change).await
 }
 
-/// Fails if the rotation would outdate the saved keys. An emergency and a dry run only warn.
-async fn require_saved_keys(
-    cluster: &Cluster<'_>,
-    flags: &Rotate,
-    change: saved_keys::Change<'_>,
-) -> Result<(), Failure> {
-    if flags.no_escrow {
-        return Ok(());
-    }
-    match cluster.require_saved_keys(change).await {
-        Err(failure) if flags.emergency => {
-            say(&format!("coffer: warning: {}; save it again after the rotation", failure.message));
-            Ok(())
-        }
-        Err(failure) if flags.change.dry_run => {
-            say(&format!("coffer: warning: {failure}"));
-            Ok(())
-        }
-        result => result,
+fn escrow(flags: &Rotate) -> Escrow {
+    match flags {
+        Rotate { no_escrow: true, .. } => Escrow::Waived,
+        Rotate { emergency: true, .. } => Escrow::Emergency,
+        Rotate { change: Change { dry_run: true, .. }, .. } => Escrow::DryRun,
+        _ => Escrow::Required,
     }
 }
 
@@ -86,7 +73,7 @@ async fn require_saved_keys(
 async fn set_up(cluster: &Cluster<'_>, rotate: &Rotate) -> Result<Exit, Failure> {
     let spec = json!({"resources": ["secrets"], "rotationInterval": "0s", "pruneDelay": "1s", "migration": {"qps": 1000}});
     let config = cluster.check(control::preview(&cluster.api, &spec).await)?;
-    require_saved_keys(cluster, rotate, saved_keys::Change::Configure(&config)).await?;
+    cluster.check_escrow(saved_keys::Change::Configure(&config), escrow(rotate)).await?;
 
     let flags = &rotate.change;
     if flags.dry_run {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use coffer_check::CHECK_SERVER;
-use coffer_keys::rotation::Error;
 use coffer_keys::rotation::control::Request;
 use coffer_keys::rotation::report::{self, Phase, Report};
 use coffer_keys::rotation::saved_keys::{Change, outdates_saved_keys};
+use coffer_keys::rotation::{ActivationPolicy, Error};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock;
@@ -30,6 +30,19 @@ pub(in crate::cmd) struct Cluster<'a> {
     pub(super) server: Server,
     pub(super) api: Api,
     pub(super) clock: SystemClock,
+}
+
+/// What a command does if a new key would not be escrowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Escrow {
+    /// It fails.
+    Required,
+    /// It warns that it would fail.
+    DryRun,
+    /// It warns and continues, also if the check fails.
+    Emergency,
+    /// It does not check.
+    Waived,
 }
 
 impl<'a> Cluster<'a> {
@@ -87,19 +100,30 @@ impl<'a> Cluster<'a> {
         Ok(Some(report))
     }
 
-    /// Fails if new backups would need a key that nobody has saved after `change`.
-    pub(super) async fn require_saved_keys(&self, change: Change<'_>) -> Result<(), Failure> {
-        if !self.check(outdates_saved_keys(&self.api, change, self.clock.now()).await)? {
+    /// Checks whether new backups would need a key that nobody has saved after `change`.
+    pub(super) async fn check_escrow(&self, change: Change<'_>, escrow: Escrow) -> Result<(), Failure> {
+        const MISSING: &str =
+            "there is no escrow, so the encryption file that you have saved would not decrypt new backups";
+        const REMEDY: &str = "create an identity with age-keygen and save it, start coffer up or each key agent with \
+             --escrow-recipient age1…, and repeat the command\n  \
+             or add --no-escrow, and save the encryption file again after each rotation";
+
+        if escrow == Escrow::Waived {
             return Ok(());
         }
-        Err(Failure::problem(
-            "there is no escrow, so the encryption file that you have saved would not decrypt new backups",
-        )
-        .next(
-            "create an identity with age-keygen and save it, start coffer up or each key agent with \
-             --escrow-recipient age1…, and repeat the command\n  \
-             or add --no-escrow, and save the encryption file again after each rotation",
-        ))
+        match (outdates_saved_keys(&self.api, change, self.clock.now()).await, escrow) {
+            (Ok(false), _) => {}
+            (Ok(true), Escrow::DryRun) => say(&format!("coffer: warning: {MISSING}\n  {REMEDY}")),
+            (Ok(true), Escrow::Emergency) => {
+                say(&format!("coffer: warning: {MISSING}; save it again after the rotation"));
+            }
+            (Ok(true), _) => return Err(Failure::problem(MISSING).next(REMEDY)),
+            (Err(error), Escrow::Emergency) => {
+                say(&format!("coffer: warning: cannot check the escrow: {error}"))
+            }
+            (Err(error), _) => return self.check(Err(error)),
+        }
+        Ok(())
     }
 
     pub(super) async fn history(&self) -> Result<Exit, Failure> {
@@ -201,7 +225,7 @@ impl<'a> Cluster<'a> {
             && report
                 .deterministic
                 .as_ref()
-                .is_some_and(|pairing| pairing.activation_policy == "ready-approval");
+                .is_some_and(|pairing| pairing.activation_policy == ActivationPolicy::Ready);
         // A migration counts as failed during its retry, whose result is worth waiting for.
         let is_retried = |reason: &str| report.phase == Phase::Migrating && reason.starts_with("Migration");
         let mut failing = (report.conditions.iter())

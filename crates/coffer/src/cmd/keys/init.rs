@@ -6,7 +6,7 @@ use coffer_keys::rotation::saved_keys::Change;
 use coffer_keys::rotation::{CRDS, Error, control, doctor};
 use serde_json::{Value as Json, json};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Escrow};
 use super::flags::rotation::Init;
 use crate::exit::{Exit, Failure};
 use crate::flags::Output;
@@ -29,10 +29,8 @@ pub(crate) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
         other => cluster.check(other)?,
     };
     if !flags.no_escrow {
-        match cluster.require_saved_keys(Change::Configure(&config)).await {
-            Err(failure) if flags.dry_run => say(&format!("coffer: warning: {failure}")),
-            result => result?,
-        }
+        let escrow = if flags.dry_run { Escrow::DryRun } else { Escrow::Required };
+        cluster.check_escrow(Change::Configure(&config), escrow).await?;
     }
     let rules = file.as_ref().map(|file| &file.keys.rules[..]);
     let effects =

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coffer_config::encryption::{Reload, Transformers, parse};
-use coffer_keys::sync::{Error, KeyProof, Link, Preset, Rules, load_rules, verify_target};
+use coffer_keys::sync::{Error, KeyProof, Link, MarkerSettings, Preset, Rules, load_rules, verify_target};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -176,11 +176,10 @@ fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
     Ok(rules)
 }
 
-/// Builds the replication rules from the flags and adds those of the Standby's ConfigMaps, for a command that does not
-/// connect to etcd.
+/// Builds the replication rules from the flags, the replicator's settings and the Standby's ConfigMaps, for a command
+/// that does not connect to etcd.
 pub(super) async fn all_rules(api: Option<&Api>, flags: &RuleFlags) -> Result<Rules, Failure> {
-    match api {
-        Some(api) => Ok(load_rules(api, local_rules(flags, Preset::of_standby(api).await?)?).await?),
-        None => local_rules(flags, Preset::Standard),
-    }
+    let Some(api) = api else { return local_rules(flags, Preset::Standard) };
+    let settings = MarkerSettings::read(api).await?;
+    Ok(load_rules(api, settings.apply_to(local_rules(flags, settings.preset)?)).await?)
 }

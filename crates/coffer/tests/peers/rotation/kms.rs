@@ -319,7 +319,7 @@ fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write()
     standby.create(super::SYSTEM_SECRETS, "local");
     standby.kill_managers();
 
-    let replicator = pair(&active, &standby);
+    let (mut replicator, run) = pair(&active, &standby);
     standby.managers.push(standby.manager(""));
     for site in [&active, &standby] {
         site.keys(INIT, 0);
@@ -327,17 +327,34 @@ fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write()
 
     active.status("the Standby's report", |status| status["kms"]["keys"][0]["onStandby"] == true);
 
+    // A client writes under the new key before the manager has noticed it.
     active_plugin.set_keys("key-two key-one");
+    let mut count = 0;
+    until("a write under the new key", || {
+        count += 1;
+        let change = json!({"stringData": {"count": count.to_string()}});
+        active.send(0, "PATCH", &format!("{SHOP}/old-0"), &change).expect("changed");
+        let stored = active.etcd.value("/registry/secrets/shop/old-0");
+        String::from_utf8_lossy(&stored).contains("key-two").then_some(())
+    });
+
     active.status("the hold", |status| status["message"].to_string().contains("nothing is migrated"));
     assert!(active.keys("status", 1).contains("StandbyNotReady"));
-    // Only the probe is under the new key.
     assert!(active.keys("migrate", 1).contains("nothing was migrated"));
-    assert_eq!([stored_under(&active, "key-one"), stored_under(&active, "key-two")], [OLD_SECRETS + 1, 1]);
+    assert_eq!([stored_under(&active, "key-one"), stored_under(&active, "key-two")], [OLD_SECRETS, 2]);
     standby.condition("SecretsUnreadable");
     assert!(standby.keys("status", 1).contains("KMS"));
-    for path in [format!("{SHOP}/old-0"), format!("{SECRETS}/in-default")] {
-        standby.get(&path);
+
+    // The Standby keeps the value that it can read, also when another replicator takes over.
+    for name in ["second", "third"] {
+        until("the held value", || replicator.log().contains("holding back").then_some(()));
+        assert_eq!(standby.get(SHOP)["items"].as_array().map(Vec::len), Some(OLD_SECRETS));
+        standby.get(&format!("{SECRETS}/in-default"));
+        replicator.terminate();
+        replicator.wait();
+        replicator = standby.start_command(name, &run);
     }
+    assert!(standby.coffer("sync explain /registry/secrets/coffer/db").stdout.contains("is not replicated"));
     let failover = format!("sync failover {}", sites(&active, &standby));
     let refused = standby.coffer(&failover);
     assert!(refused.code == 1 && refused.stderr.contains("key-two"), "{refused:?}");
@@ -346,6 +363,8 @@ fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write()
     let shown = await_unneeded(&active, "key-one");
     assert!(shown.contains("No live value on either site needs key-one."), "{shown}");
     assert_eq!([stored_under(&active, "key-one"), stored_under(&standby, "key-one")], [0, 0]);
+
+    assert_eq!(standby.get(&format!("{SHOP}/old-0"))["data"], active.get(&format!("{SHOP}/old-0"))["data"]);
 
     active.keys("migrate", 0);
 
@@ -363,6 +382,23 @@ fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write()
     assert_eq!(all["items"].as_array().map(Vec::len), Some(OLD_SECRETS + 3));
 }
 
+#[test]
+fn a_standby_is_not_promoted_while_the_plugin_of_another_of_its_servers_is_down() {
+    let [shared, mut second] = [Plugin::independent("key-one"), Plugin::independent("key-one")];
+    let active = start(&[&shared]);
+    let mut standby = start(&[&shared, &second]);
+    active.create(SECRETS, "db");
+    standby.kill_managers();
+    let _replicator = pair(&active, &standby);
+    standby.managers.push(standby.manager(""));
+    standby.keys(INIT, 0);
+
+    second.process.kill();
+    standby.condition("KMSUnavailable");
+    let refused = standby.coffer(&format!("sync failover {}", sites(&active, &standby)));
+    assert!(refused.code == 1 && refused.stderr.contains("KMS does not work"), "{refused:?}");
+}
+
 /// The flags with which an administrator selects both sites.
 fn sites(active: &Cluster, standby: &Cluster) -> String {
     format!(
@@ -373,9 +409,9 @@ fn sites(active: &Cluster, standby: &Cluster) -> String {
     )
 }
 
-/// Pairs the sites, and returns the replicator. It has the chart's arguments for only the required values, and only the
-/// documented permissions.
-fn pair(active: &Cluster, standby: &Cluster) -> Process {
+/// Pairs the sites, and returns the replicator and its command. It has the chart's arguments for only the required
+/// values, and only the documented permissions.
+fn pair(active: &Cluster, standby: &Cluster) -> (Process, String) {
     let roles = std::fs::read_to_string(pages::path("deploy/sync/rbac.yaml")).expect("the roles");
     for site in [active, standby] {
         site.kubectl().apply(&roles);
@@ -398,5 +434,5 @@ fn pair(active: &Cluster, standby: &Cluster) -> Process {
     });
     let replicator = standby.start_command("replicator", &run);
     assert_eq!(pairing.wait(), 0, "{}", pairing.log());
-    replicator
+    (replicator, run)
 }

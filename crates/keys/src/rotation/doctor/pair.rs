@@ -9,6 +9,7 @@ use super::rotation::{config, follows_kms};
 use super::site::FENCE;
 use super::{Concern, Finding, Site, Subject, failed, known, unknown, warning};
 use crate::pair::{DATA_KEY, MarkerStatus, StandbyReport};
+use crate::rotation::ActivationPolicy;
 use crate::rotation::kinds::text;
 use crate::rotation::role::Role;
 use crate::rotation::status::{STALE_AFTER, is_recent};
@@ -165,9 +166,7 @@ fn standby_report(active: &Site) -> Finding {
     let report = object.and_then(|object| serde_json::from_str::<StandbyReport>(payload(object)).ok());
     let is_current =
         report.is_some_and(|report| is_recent(report.observed_at.parse().ok(), active.now, STALE_AFTER));
-    let config = config(active)?;
-    let policy =
-        config.spec.deterministic.activation_policy(is_current || config.status.standby_has_reported);
+    let policy = config(active)?.spec.deterministic.activation_policy();
 
     let absent = "the Active has no current report of the Standby";
     let fix = "add --source-kubeconfig to coffer sync run";
@@ -175,9 +174,9 @@ fn standby_report(active: &Site) -> Finding {
         (false, _) if follows_kms(active) => {
             Err(failed(format!("{absent}, which must read a new key ID first"), fix))
         }
-        (false, "ready-approval") => Err(failed(format!("{absent}, so no key is approved"), fix)),
+        (false, ActivationPolicy::Ready) => Err(failed(format!("{absent}, so no key is approved"), fix)),
         (false, _) => Err(warning(absent, fix)),
-        (true, "timed-approval") if !follows_kms(active) => Err(warning(
+        (true, ActivationPolicy::Timed) if !follows_kms(active) => Err(warning(
             "a new key writes after a delay, even if the Standby lacks it",
             "on the Active, run: coffer keys init --approval ready",
         )),

@@ -121,9 +121,6 @@ impl Observed {
         };
         let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
 
-        // The default approval depends on the Standby. The settings are valid, so this only replaces that.
-        let policy = config.spec.policy_of_site(policy.paused, peer.kms.has_reported()).unwrap_or(policy);
-
         // Prepare the state machine's input, which has only the IDs of keys and never their bytes. A bundle is the
         // public seed from which one key is derived.
         let bundles = derivation.bundles.iter().map(|bundle| Bundle {

@@ -15,7 +15,7 @@ use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
 use crate::kms_health;
 use crate::pair::{DATA_KEY, MarkerStatus, Reason};
-use crate::rotation::control;
+use crate::rotation::{ActivationPolicy, control};
 use crate::sync::promotion::Promotion;
 use crate::sync::readability::{self, Readability};
 use crate::sync::{KeyProof, Link, Rules};
@@ -133,7 +133,7 @@ impl Failover {
     async fn take_over_keys(&self) -> Result<(), Stopped> {
         let api = &self.standby.api;
         let settings = self.standby.report().await?.and_then(|report| report.deterministic);
-        if settings.is_some_and(|settings| settings.activation_policy != "manual") {
+        if settings.is_some_and(|settings| settings.activation_policy != ActivationPolicy::Manual) {
             let spec =
                 json!({"deterministic": {"activationPolicy": "timed-approval", "approvalDelay": "0s"}});
             control::configure(api, &*self.clock, &spec).await?;

@@ -15,6 +15,7 @@ use super::site::{HANDOVER, MANAGER, PAIRING, RESTART_MANAGER, Site, marker, sta
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, kms, pause, stores};
 use crate::pair::{DATA_KEY, NO_REPORT};
+use crate::rotation::ActivationPolicy;
 use crate::rotation::agent::create_private;
 use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
@@ -311,7 +312,7 @@ impl<'a> Pairing<'a> {
     /// Makes the Active wait for the Standby before it uses a new key, and records that the pairing is complete.
     async fn finish(&self) -> Result<(), Stopped> {
         let settings = self.active.report().await?.and_then(|report| report.deterministic);
-        if settings.is_some_and(|settings| settings.activation_policy == "timed-approval") {
+        if settings.is_some_and(|settings| settings.activation_policy == ActivationPolicy::Timed) {
             let spec = json!({"deterministic": {"activationPolicy": "ready-approval"}});
             control::configure(&self.active.api, &*self.link.clock, &spec).await?;
         }

@@ -80,7 +80,11 @@ impl fmt::Display for Step {
             Self::Withdraw => {
                 write!(out, "Withdraw the unfinished promotion, so that replicators can start.")
             }
-            Self::CheckKms => write!(out, "Wait 20 seconds for a new check of the Standby's KMS."),
+            Self::CheckKms => write!(
+                out,
+                "Wait {} seconds for a new check of the Standby's KMS.",
+                crate::kms_health::SERVER_CACHE.as_secs()
+            ),
             Self::Pause => write!(out, "Pause rotation on the Active."),
             Self::Compare => write!(out, "Wait until the sites are consistent."),
             Self::HandOver(_) => write!(out, "Mark the Active as a Standby."),

@@ -1,13 +1,12 @@
 //! The default rules of a pair, which it keeps for life. A released preset never changes.
 
-use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::super::checkpoint::{Checkpoint, scope_key};
 use super::super::{Error, Link, Side};
 use super::{LOCAL_NAMESPACES, Rules, SYSTEM_NAMESPACES};
-use crate::pair::{self, MarkerStatus};
+use crate::pair::MarkerStatus;
 
 /// The namespaces of network and storage plugins, which the standard preset does not replicate.
 const PLUGIN_NAMESPACES: &[&str] = &[
@@ -75,18 +74,7 @@ impl Preset {
         Ok(Self::named_in(&scope.map(|item| item.value).unwrap_or_default()))
     }
 
-    /// Returns the preset that a replicator has published in the Standby's marker, for commands without etcd access.
-    ///
-    /// # Errors
-    /// The request failed.
-    pub async fn of_standby(api: &Api) -> Result<Self, Error> {
-        let key = ObjectKey::new(pair::NAMESPACE, pair::MARKER);
-        let marker: Json = api.get(&CONFIG_MAPS, &key).await?.unwrap_or_default();
-        let status = marker["data"][pair::DATA_KEY].as_str();
-        Ok(status.map_or(Self::Standard, |status| Self::named_in(status.as_bytes())))
-    }
-
-    fn named_in(record: &[u8]) -> Self {
+    pub(super) fn named_in(record: &[u8]) -> Self {
         let record: Json = serde_json::from_slice(record).unwrap_or_default();
         Self::deserialize(&record[FIELD]).unwrap_or(Self::Legacy)
     }

@@ -69,7 +69,7 @@ fn overview(report: &Report) -> String {
     let migration = &report.migration;
     let approval = derived.map(|derived| match &derived.approval_delay {
         Some(delay) => format!("{} after {delay}", derived.activation_policy),
-        None => derived.activation_policy.clone(),
+        None => derived.activation_policy.to_string(),
     });
     let progress = format!("{}, {} of {} objects", migration.state, migration.done, migration.total);
     fields(vec![
@@ -164,7 +164,7 @@ pub(crate) fn preview(global: &Global, preview: &Preview) -> Result<(), Failure>
     let steps = fields(vec![
         ("New write key:", Some(preview.key.clone())),
         ("Add for reading:", Some(format!("[{}]", preview.prepared.join(", ")))),
-        ("Approve:", preview.approval.clone()),
+        ("Approve:", preview.approval.map(|policy| policy.to_string())),
         ("Promote:", Some(format!("[{}]", preview.promoted.join(", ")))),
         ("Migrate:", Some(preview.resources.join(", ") + &size.unwrap_or_default())),
         ("Prune if unused:", Some(or_dash(&preview.pruned.join(", ")))),

@@ -111,7 +111,8 @@ def follow(stage: Stage) -> None:
     expect(page.locator(".pod .badge")).to_have_text([re.compile("current$")] * 6)
     expect(page.locator("#findings")).to_have_count(0)
     stage.evidence("In a terminal")
-    assert stage.shell(stage.copy("coffer trace").replace("--verify", "--kubelet-sync-period=1s")).count("key_3") == 1
+    wait = stage.copy("coffer trace").replace("--verify", "--files-reread --kubelet-sync-period=1s")
+    assert stage.shell(wait).count("key_3") == 1
     stage.shot("current")
 
 

@@ -98,14 +98,15 @@ def sign_in(stage: Stage, stack: ExitStack, kubeconfig: Path) -> list[User]:
     stage.shell(f"{kubectl} rolebinding reader --role=reader --user=developer", kubeconfig)
     users = []
     for more in ["", "--as=developer"]:
-        flags = f"--kubeconfig={kubeconfig} -n {NAMESPACE} {more}"
-        users.append(User(flags, stack.enter_context(stage.coffer(f"ui {flags}", kubeconfig)), not more))
+        flags = f"--kubeconfig={kubeconfig} {more}"
+        users.append(User(flags, stack.enter_context(stage.coffer(f"ui -n {NAMESPACE} {flags}", kubeconfig)), not more))
     return users
 
 
 def run(stage: Stage, user: User, arguments: str) -> tuple[int, str]:
     """Returns the exit code of `coffer`, and all its output."""
-    output, _, code = stage.shell(f"coffer {arguments} {user.flags} 2>&1; echo -n \" $?\"").rpartition(" ")
+    scope = "" if arguments.startswith("keys") else f"-n {NAMESPACE}"
+    output, _, code = stage.shell(f"coffer {arguments} {scope} {user.flags} 2>&1; echo -n \" $?\"").rpartition(" ")
     return int(code), output
 
 

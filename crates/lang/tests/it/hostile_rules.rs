@@ -109,6 +109,12 @@ pub(crate) fn hostile() -> Vec<Hostile> {
             "items.exists(i, ''.matches('((a{100}){100}){100}' + string(i)))".to_owned(),
             MEMORY,
         ),
+        (Kind::Patterns, r"items.exists(i, ''.matches(r'\pL{1,1000}' + string(i)))".to_owned(), MEMORY),
+        (
+            Kind::Patterns,
+            r"items.exists(i, ''.matches(r'\pL{9}\pN\pM\pP\pS\p{Lu}\p{Ll}\p{Han}' + string(i)))".to_owned(),
+            MEMORY,
+        ),
         (Kind::Patterns, "items.exists(i, ''.matches('[a-z]+' + string(i)))".to_owned(), MEMORY),
         (Kind::Patterns, literal("matches('(a{100}){50}", "')"), "invalid matches argument"),
         (Kind::Patterns, literal("find('(a{100}){50}", "') == ''"), MEMORY),

@@ -10,7 +10,7 @@ use coffer_lang::cel::libraries::{self, costs};
 use serde_json::{Value as Json, json};
 
 use crate::cel::{Case, Failures, answer};
-use crate::generate::{Generator, Tree};
+use crate::generate::{EVERYTHING, Generator, Grammar, NESTED_MACROS, Tree};
 use crate::original::Original;
 
 /// The end of upstream's panic at a map with a key of bytes, whether that is constant or built by the evaluation.
@@ -27,15 +27,29 @@ const PANIC: &str = "internal error: interface conversion: ";
 const EXPRESSIONS: u64 = 300;
 
 #[test]
-#[allow(clippy::print_stdout, reason = "a long run tells what it compared")]
 fn generated_expressions_have_the_answers_of_kube_apiserver() {
+    let counts = compare(&EVERYTHING);
+    // Expressions that all fail, or never do, would show little.
+    assert!(counts.results * 3 > counts.all && counts.errors * 30 > counts.all, "{counts:?}");
+    assert!(counts.refused * 30 > counts.all, "{counts:?}");
+}
+
+#[test]
+fn generated_expressions_of_nested_macros_have_the_results_of_kube_apiserver() {
+    let counts = compare(&NESTED_MACROS);
+    assert!(counts.results * 2 > counts.all, "{counts:?}");
+}
+
+/// Compares expressions of a grammar, and panics at the first difference.
+#[allow(clippy::print_stdout, reason = "a long run tells what it compared")]
+fn compare(grammar: &'static Grammar) -> Counts {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seed = number("COFFER_SEED").unwrap_or(1);
     let seconds = number("COFFER_SECONDS");
     let started = Instant::now();
     let wanted = number("COFFER_EXPRESSIONS").unwrap_or(EXPRESSIONS);
     let mut original = Original::start("cel");
-    let mut generator = Generator::new(seed);
+    let mut generator = Generator::new(seed, grammar);
     let mut counts = Counts::default();
     while match seconds {
         Some(seconds) => started.elapsed() < Duration::from_secs(seconds),
@@ -48,9 +62,7 @@ fn generated_expressions_have_the_answers_of_kube_apiserver() {
         }
     }
     println!("seed {seed}: {counts:?}");
-    // Expressions that all fail, or never do, would show little.
-    assert!(counts.results * 3 > counts.all && counts.errors * 30 > counts.all, "{counts:?}");
-    assert!(counts.refused * 30 > counts.all, "{counts:?}");
+    counts
 }
 
 /// Counts the outcomes of the expressions upstream.

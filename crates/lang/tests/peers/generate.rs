@@ -19,7 +19,61 @@ pub(crate) struct Generator {
     /// Variables of comprehensions: type and name.
     scope: Vec<(String, String)>,
     names: usize,
+    grammar: &'static Grammar,
 }
+
+type Table = &'static [(&'static str, &'static [&'static str])];
+
+/// The expressions that a generator builds.
+pub(crate) struct Grammar {
+    roots: &'static [&'static str],
+    forms: Table,
+    leaves: Table,
+    /// Whether nearly every part has the full depth, and none has a wrong type.
+    is_dense: bool,
+}
+
+/// Every function and operator.
+pub(crate) const EVERYTHING: Grammar =
+    Grammar { roots: ROOTS, forms: FORMS, leaves: LEAVES, is_dense: false };
+
+/// Macros and optional values within each other. They rarely fail, and their results depend on their variables.
+pub(crate) const NESTED_MACROS: Grammar = Grammar {
+    roots: &["i", "o", "o"],
+    forms: &[
+        (
+            "i",
+            &[
+                "<i> - <i>",
+                "<li>.map(%, <%i:i>).sum()",
+                "<li>.map(%, <%i:i> - <%i:i>).sum()",
+                "<li>.transformList(%, &, <%i&i:i>).sum()",
+                "<o>.orValue(<i>)",
+            ],
+        ),
+        ("b", &["<i> < <i>", "<li>.all(%, <%i:b>)", "<li>.exists(%, <%i:b>)", "<o>.hasValue()"]),
+        ("li", &["[<i>, ?<o>]", "<li>.filter(%, <%i:b>)", "<li>.map(%, <%i:i>)", "<li>.sortBy(%, <%i:i>)"]),
+        (
+            "o",
+            &[
+                "optional.of(<i>).optMap(%, <%i:i>)",
+                "<li>.first().optMap(%, <%i:i>)",
+                "<o>.optMap(%, <%i:i>)",
+                "<o>.optMap(%, <li>.map(&, <%i&i:i> - <%i&i:i>).sum())",
+                "optional.of(<li>.map(%, <%i:i>).sum())",
+                "<o>.optFlatMap(%, <%i:o>)",
+                "<o>.or(<o>)",
+            ],
+        ),
+    ],
+    leaves: &[
+        ("i", &["i", "7", "m.k"]),
+        ("b", &["b", "false"]),
+        ("li", &["li", "[11, 20]"]),
+        ("o", &["optional.of(1)", "m.?k", "m[?'z']"]),
+    ],
+    is_dense: true,
+};
 
 /// Deepest nesting.
 const DEPTH: usize = 4;
@@ -372,26 +426,30 @@ impl std::fmt::Display for Tree {
 }
 
 impl Generator {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self { random: Random(seed), scope: Vec::new(), names: 0 }
+    pub(crate) fn new(seed: u64, grammar: &'static Grammar) -> Self {
+        Self { random: Random(seed), scope: Vec::new(), names: 0, grammar }
     }
 
     /// An expression of any type.
     pub(crate) fn expression(&mut self) -> Tree {
         self.names = 0;
-        let root = ROOTS[self.random.below(ROOTS.len())];
-        let depth = 1 + self.random.below(DEPTH);
+        let root = self.grammar.roots[self.random.below(self.grammar.roots.len())];
+        let depth = if self.grammar.is_dense { DEPTH } else { 1 + self.random.below(DEPTH) };
         self.of(root, depth)
     }
 
     fn of(&mut self, asked: &str, depth: usize) -> Tree {
         // Occasionally an expression of the wrong type is generated on purpose.
-        let wanted = if self.random.below(60) == 0 { ROOTS[self.random.below(ROOTS.len())] } else { asked };
+        let wanted = if !self.grammar.is_dense && self.random.below(60) == 0 {
+            ROOTS[self.random.below(ROOTS.len())]
+        } else {
+            asked
+        };
         if depth == 0 {
             let text = self.leaf(wanted);
             return Tree::leaf(asked, &text);
         }
-        let forms = options(FORMS, wanted);
+        let forms = options(self.grammar.forms, wanted);
         let form = forms[self.random.below(forms.len())];
         self.names += 1;
         let first = format!("v{}", self.names);
@@ -406,7 +464,8 @@ impl Generator {
                 '<' if rest[1..].starts_with(|next: char| next == '%' || next.is_ascii_lowercase()) => {
                     let end = rest.find('>').expect("closed");
                     let part = &rest[1..end];
-                    let shallower = self.random.below(depth);
+                    let is_deep = self.grammar.is_dense && self.random.below(4) != 0;
+                    let shallower = if is_deep { depth - 1 } else { self.random.below(depth) };
                     pieces.push(Piece::Text(std::mem::take(&mut text)));
                     pieces.push(Piece::Part(self.part(part, &first, &second, shallower)));
                     rest = &rest[end + 1..];
@@ -441,11 +500,11 @@ impl Generator {
         if !variables.is_empty() && self.random.below(3) > 0 {
             return variables[self.random.below(variables.len())].clone();
         }
-        let leaves = options(LEAVES, wanted);
+        let leaves = options(self.grammar.leaves, wanted);
         leaves[self.random.below(leaves.len())].to_owned()
     }
 }
 
-fn options(table: &'static [(&str, &[&str])], wanted: &str) -> &'static [&'static str] {
+fn options(table: Table, wanted: &str) -> &'static [&'static str] {
     table.iter().find(|(kind, _)| *kind == wanted).map(|(_, options)| *options).expect("a known type")
 }

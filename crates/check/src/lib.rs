@@ -14,6 +14,7 @@ mod operator;
 mod permissions;
 mod report;
 mod rotations;
+mod storage;
 mod store_checks;
 mod stores;
 #[cfg(test)]
@@ -61,6 +62,11 @@ pub async fn lacks_crds(client: &Client) -> bool {
 /// Builds the report. Each part depends only on those before it, so the first error is a cause and not an effect.
 fn evaluate(observed: &Observed) -> Report {
     let mut findings: Vec<Finding> = vec![observed.crds.finding()];
+    // No operator can renew its Lease or write a status then.
+    if observed.is_storage_full {
+        findings.push(storage::full());
+        return Report::new(findings, Vec::new());
+    }
     findings.extend(operator::evaluate(&observed.operators, &observed.commands));
     findings.extend(observed.reviews.iter().filter_map(Review::finding));
     if !observed.crds.has_required() {

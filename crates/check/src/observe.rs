@@ -40,6 +40,8 @@ pub(super) struct Observed {
     pub(super) is_one_namespace: bool,
     pub(super) commands: Commands,
     pub(super) crds: Crds,
+    /// Whether the API server rejects writes for lack of space.
+    pub(super) is_storage_full: bool,
     pub(super) operators: Operators,
     pub(super) reviews: Vec<Review>,
     /// The result of testing the webhook, or `None` if it was not tested.
@@ -92,6 +94,7 @@ impl Observed {
             is_one_namespace: !namespace.is_empty(),
             commands: Commands { connection_flags },
             crds,
+            is_storage_full: crate::storage::is_full(client).await,
             reviews: operators.reviews(client).await,
             operators,
             webhook: None,

@@ -56,6 +56,7 @@ pub(super) struct Finding {
 #[serde(rename_all = "camelCase")]
 pub(super) enum Part {
     Crds,
+    Storage,
     Operator,
     Webhook,
     Rotations,
@@ -231,6 +232,7 @@ impl Part {
     fn label(self) -> &'static str {
         match self {
             Self::Crds => "CRDs",
+            Self::Storage => "storage",
             Self::Operator => "operator",
             Self::Webhook => "webhook",
             Self::Rotations => "rotations",

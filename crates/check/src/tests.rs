@@ -112,6 +112,7 @@ impl Cluster {
                 leases: Ok(Vec::from_iter(present(self.lease).map(|it| OperatorLease::of(&it, now)))),
                 deployments: Ok(Vec::from_iter(deployment)),
             },
+            is_storage_full: false,
             reviews: Vec::new(),
             webhook: Some(Webhook {
                 client: Ok(from_value(self.webhook_client).unwrap()),
@@ -167,6 +168,17 @@ All checks passed.
     );
     assert_eq!(table(&observed), expected);
     assert_eq!(evaluate(&observed).outcome(), Outcome::Passed);
+}
+
+#[test]
+fn a_full_disk_is_not_blamed_on_the_operator() {
+    let cluster = Cluster { lease: Json::Null, deployment: Json::Null, ..Cluster::working() };
+    let observed = Observed { is_storage_full: true, ..cluster.observed() };
+
+    let table = table(&observed);
+
+    assert!(table.contains("disk or etcd is full") && !table.contains("operator"), "{table}");
+    assert_eq!(evaluate(&observed).outcome(), Outcome::Failed);
 }
 
 #[test]

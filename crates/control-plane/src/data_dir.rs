@@ -269,7 +269,10 @@ impl DataDir {
             ec_key::to_sec1(key).as_ref().unwrap_or(key),
         );
         let path = self.kubeconfig();
-        write_private(&path, text.expose())?;
+        // A restart must not need space, because the disk may be full.
+        if !is_written(&path, &text) {
+            write_private(&path, text.expose())?;
+        }
         Ok(path)
     }
 }
@@ -303,6 +306,15 @@ fn create_private_directory(path: &Path) -> Result<(), Error> {
 
 fn unreadable(path: &Path, error: io::Error) -> Error {
     Error::with_context(ErrorKind::DataUnreadable, format!("cannot read {}", path.display()), error)
+}
+
+/// Whether the file at `path` has this content, and only its owner can read it.
+fn is_written(path: &Path, content: &SecretBytes) -> bool {
+    #[cfg(unix)]
+    if !path.metadata().is_ok_and(|file| std::os::unix::fs::MetadataExt::mode(&file) & 0o777 == 0o600) {
+        return false;
+    }
+    std::fs::read(path).is_ok_and(|found| SecretBytes::new(found) == *content)
 }
 
 /// Atomically and durably replaces the file at `path` with one of mode 0600.

@@ -209,11 +209,19 @@ impl Agent {
     /// Registers the node.
     ///
     /// If volumes from an earlier run exist, it retries for as long as the server does not respond, because pods may
-    /// still be using them. Otherwise the first failure is final.
+    /// still be using them. It also retries while the server cannot write, as on a full disk. Any other failure
+    /// is final.
     async fn register(&self) -> Result<(), NodeError> {
         let Self { config, .. } = self;
         loop {
             let Err(error) = registration::register(self).await else { return Ok(()) };
+            if let NodeError::Register { error: cause, .. } = &error
+                && matches!(&**cause, kube::Error::Api(status) if status.code == 500)
+            {
+                tracing::warn!(node = config.node_name, %error, "the API server has failed; retrying");
+                config.clock.sleep(HEARTBEAT).await;
+                continue;
+            }
             if self.directories_of_pods().is_empty() {
                 // No volume has been written, so the tmpfs is released instead of being left behind.
                 let NodeConfig { mounter, clock, root, memory_candidates, instance, .. } = config;

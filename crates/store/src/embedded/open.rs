@@ -18,7 +18,7 @@ use super::disk::{Disk, FileDisk, MemoryDisk};
 use super::error::OpenError;
 use super::index::KeyIndex;
 use super::lease::{self, Lease, Leases};
-use super::reserve::Reserve;
+use super::reserve::{Reserve, release_half};
 use super::rows::{
     FORMAT, LEASES, META, META_COMMIT, META_COMPACTED, META_FORMAT, META_LEASE, META_REVISION, ROWS,
     decode_entry,
@@ -46,16 +46,25 @@ impl Embedded {
     /// Opens the store in `directory`, and creates both if they are missing. Needs a running Tokio runtime.
     pub async fn open(directory: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
         let path = directory.to_owned();
-        let cache_bytes = options.cache_bytes;
+        let EmbeddedOptions { cache_bytes, reserve_bytes, .. } = options;
         let opened = tokio::task::spawn_blocking(move || {
             let directory = Directory::open(&path)?;
             let data = directory.data_path();
-            let file = directory.data_file(|file| create(file, cache_bytes, &data).map(drop))?;
-            let journal = journal(file, &data)?;
-            let (database, loaded) =
-                open_verified(JournaledBackend(Arc::clone(&journal)), cache_bytes, &data)?;
+            let reserve = || directory.reserve_file().map(FileDisk::new);
+            // Opening writes to the database, so on a full disk it needs some of the reserve too.
+            let (journal, database, loaded) = loop {
+                let file = directory.data_file(|file| create(file, cache_bytes, &data).map(drop))?;
+                let journal = journal(file, &data)?;
+                match open_verified(JournaledBackend(Arc::clone(&journal)), cache_bytes, &data) {
+                    Ok((database, loaded)) => break (journal, database, loaded),
+                    Err(OpenError::NoSpace { .. }) if release_half(&reserve()?, reserve_bytes).is_some() => {
+                        journal.roll_back().map_err(|source| OpenError::io(&data, source))?;
+                    }
+                    Err(error) => return Err(error),
+                }
+            };
             check_acknowledged(&path, loaded.start.revision)?;
-            let reserve: Arc<dyn Disk> = Arc::new(FileDisk::new(directory.reserve_file()?));
+            let reserve: Arc<dyn Disk> = Arc::new(reserve()?);
             Ok(((journal, database, loaded), reserve, directory))
         });
 

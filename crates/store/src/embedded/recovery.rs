@@ -40,10 +40,13 @@ impl Writer {
     /// Reopens the database after a read has failed. `generation` counts the reopenings that the reader had seen, and
     /// nothing is done if there has been another since.
     pub(crate) fn reopen_for_reader(&mut self, generation: u64) {
-        let backing_off = self.is_backing_off();
-        if generation == self.shared.generation.load(Ordering::Acquire) && !backing_off {
-            self.back_off();
-            self.reopen();
+        let now = self.shared.clock.monotonic();
+        let is_due = self.health.reopen_for_reader_at <= now && !self.is_backing_off();
+        if generation == self.shared.generation.load(Ordering::Acquire) && is_due {
+            self.health.reopen_for_reader_at = now + DISK_BACKOFF;
+            if !self.reopen() {
+                self.back_off();
+            }
         }
     }
 
@@ -80,6 +83,7 @@ impl Writer {
 
     /// Makes the file smaller, so that a full disk has space again. Readers wait meanwhile.
     pub(crate) fn shrink(&mut self) {
+        self.reserve.make_room();
         let mut slot = self.shared.database.write();
         let Some(database) = slot.as_mut() else { return };
         let result = database.compact();

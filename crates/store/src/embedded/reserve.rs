@@ -36,6 +36,8 @@ pub(crate) struct Reserve {
     /// The file that sets space aside. Without one, deletions fail on a full disk too.
     disk: Option<Arc<dyn Disk>>,
     size: u64,
+    /// How many bytes the file keeps while a deletion commits on a full disk. Each failure lowers this.
+    kept: u64,
     /// Whether the disk is full. The health check reads this flag too.
     full: Arc<AtomicBool>,
     /// The earliest time on the monotonic clock for the next check for free space.
@@ -48,7 +50,7 @@ pub(crate) struct Reserve {
 impl Reserve {
     /// Sets aside `size` bytes on `disk`, or as many as are free, for deletions on a full disk.
     pub(crate) fn new(disk: Option<Arc<dyn Disk>>, size: u64, full: Arc<AtomicBool>) -> Self {
-        let reserve = Self { disk, size, full, next_check: Duration::ZERO, freed: false };
+        let reserve = Self { disk, size, kept: size, full, next_check: Duration::ZERO, freed: false };
         if let Err(error) = reserve.allocate(reserve.size) {
             tracing::warn!(
                 %error, bytes = reserve.size,
@@ -74,11 +76,20 @@ impl Reserve {
         self.next_check = now + CHECK_INTERVAL;
 
         let Some(disk) = &self.disk else { return false };
-        let held = disk.len().unwrap_or(0);
-        let chunk_size = self.chunk_size();
-        // Each call releases half of what is left, so that later deletions get space too.
-        let kept = if held <= 2 * chunk_size { 0 } else { held / 2 };
-        0 < held && disk.set_len(kept).is_ok()
+        let Some(kept) = release_half(&**disk, self.size) else { return false };
+        self.kept = kept;
+        true
+    }
+
+    /// On a full disk, releases the space that [`Self::check_space`] has taken back since the last failure. Otherwise
+    /// the next commit would fail again, and reopening a large database takes long.
+    pub(crate) fn make_room(&self) {
+        if let Some(disk) = self.disk.as_ref().filter(|_| self.full())
+            && disk.len().is_ok_and(|held| self.kept < held)
+        {
+            // If this fails, so does the commit, which reports it.
+            let _ = disk.set_len(self.kept);
+        }
     }
 
     /// Records that the last compacted rows have been deleted. On a full disk, the database file is then shrunk.
@@ -112,6 +123,7 @@ impl Reserve {
             // The reserve takes the free space before another program does.
             let _ = self.allocate_available();
         } else {
+            self.kept = self.size;
             self.full.store(false, Ordering::Release);
             tracing::info!("the disk of the store has space again: writes are let in");
         }
@@ -134,6 +146,14 @@ impl Reserve {
         }
         Ok(())
     }
+}
+
+/// Releases half of what is left in a reserve file of the full size `size`, so that later deletions get space too.
+/// Returns the bytes that it keeps, or `None` if it has released nothing.
+pub(crate) fn release_half(disk: &dyn Disk, size: u64) -> Option<u64> {
+    let held = disk.len().unwrap_or(0);
+    let kept = if held <= 2 * size.div_ceil(CHUNKS) { 0 } else { held / 2 };
+    (0 < held && disk.set_len(kept).is_ok()).then_some(kept)
 }
 
 /// Whether a transaction writes a value, and so must be rejected on a full disk. The compactor's key is

@@ -65,6 +65,8 @@ pub(crate) struct Health {
     pub(crate) failures: u32,
     /// The time on the monotonic clock before which the disk is not tried again.
     pub(crate) retry_at: Duration,
+    /// The time on the monotonic clock before which a failed read does not reopen the database again.
+    pub(crate) reopen_for_reader_at: Duration,
     /// The message of the last failure.
     pub(crate) reason: String,
 }
@@ -174,6 +176,7 @@ impl Writer {
             disk: DiskState::Writable,
             failures: 0,
             retry_at: Duration::ZERO,
+            reopen_for_reader_at: Duration::ZERO,
             reason: String::new(),
         };
 
@@ -259,6 +262,7 @@ impl Writer {
             return;
         }
 
+        self.reserve.make_room();
         if let Err(reason) = self.ready() {
             let error = KvError::Refused(reason);
             for reply in commands.into_iter().filter_map(PendingReply::unexecuted) {

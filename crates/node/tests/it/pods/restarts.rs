@@ -186,6 +186,22 @@ async fn a_rejected_node_leaves_volumes_as_they_are() {
     assert_eq!(world.file("web", "v", "password").as_deref(), Some("one"));
 }
 
+#[tokio::test]
+async fn a_node_waits_for_a_server_that_cannot_write() {
+    let world = World::new();
+    world.api.fail("/nodes", Fault::Reject(500));
+    world.secret("db", &[("password", "one")]);
+    world.pod("web", with_volume("db"));
+    let node = world.start();
+    world.pass(30).await;
+
+    world.api.heal();
+    world.pass(30).await;
+
+    world.until("the file", || world.file("web", "v", "password").is_some()).await;
+    node.end().await;
+}
+
 /// When a controller has marked a silent node and its pods as Unknown, the node restores their conditions.
 #[test]
 fn a_node_restores_conditions_that_a_controller_has_overwritten() {

@@ -15,6 +15,7 @@ use coffer_store::embedded::{Embedded, EmbeddedOptions, OpenError};
 use coffer_store::kv::{
     Compare, Kv, KvError, KvEvent, Op, RangeRequest, Revision, SharedValue, Txn, WatchMessage, WatchStream,
 };
+use coffer_types::time::{Clock, Sleep, Timestamp};
 use futures::StreamExt;
 
 use super::helpers::{bytes, delete_op, prefix, put_op, single, watch};
@@ -443,6 +444,44 @@ async fn a_full_disk_can_be_emptied_by_deleting() {
     }
 }
 
+/// A clock on which every step takes seconds, as reopening a large database does.
+struct SlowSteps(SimClock);
+
+impl Clock for SlowSteps {
+    fn now(&self) -> Timestamp {
+        self.0.now()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.advance(Duration::from_secs(2));
+        self.0.monotonic()
+    }
+
+    fn sleep(&self, _duration: Duration) -> Sleep {
+        Box::pin(std::future::pending())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletions_work_on_a_full_disk_when_reopening_is_slow() {
+    let disk = FaultyDisk::holding(empty().await);
+    let clock = Arc::new(SlowSteps(SimClock::default()));
+    let options = EmbeddedOptions { reserve_bytes: 256 * 4096, ..EmbeddedOptions::new(clock) };
+    let reserve = Arc::new(disk.beside());
+    let kv = Embedded::open_disks(Arc::new(disk.clone()), Some(reserve), options).await.expect("opens");
+    let keys = || (0..40).map(|number| format!("/{number}"));
+    for key in keys() {
+        kv.txn(Txn { success: vec![put_op(&key, &"x".repeat(3000))], ..Txn::default() }).await.expect("room");
+    }
+
+    disk.set_capacity(Some(disk.blocks()));
+    for key in keys() {
+        kv.txn(Txn { success: vec![delete_op(&key)], ..Txn::default() }).await.expect("a deletion");
+    }
+
+    assert!(kv.alarm().await.is_some(), "a deletion has needed the reserve");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_read_is_tried_again_on_a_reopened_database() {
     let disk = FaultyDisk::holding(empty().await);
@@ -458,6 +497,8 @@ async fn a_failed_read_is_tried_again_on_a_reopened_database() {
         assert_eq!(kv.range(single("/count")).await.expect("the second try").count, 1);
         assert_eq!(check(&kv, "after a failed read").await, WRITES);
     }
+    let write = Txn { success: vec![put_op("/other", "1")], ..Txn::default() };
+    kv.txn(write).await.expect("a write in the same second as the failed read");
 }
 
 /// A full or failing disk is not reported as a corrupt store.

@@ -14,6 +14,7 @@ use coffer_store::registry::{Predicate, Stored};
 use coffer_types::fields::Schema;
 use coffer_types::meta::GroupVersionKind;
 use coffer_types::{Status, Value};
+use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio_util::sync::CancellationToken;
 
@@ -417,6 +418,15 @@ pub enum Change {
     Deleted(Box<Value>),
 }
 
+/// An item of [`Objects::watch_confirmed`].
+#[derive(Debug, Clone, PartialEq)]
+pub enum Watched {
+    /// Stored objects have changed.
+    Changed(Change),
+    /// The earlier items include every change that the store had when the query with this number was sent.
+    Current(u64),
+}
+
 /// The part of a resource's objects that a watcher needs. Nothing else is decoded for that watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interest {
@@ -505,7 +515,23 @@ pub trait Objects: Send + Sync + 'static {
 
     /// Streams the current objects and then every change, limited to `interest`. The stream never ends; after
     /// the server has stopped, it stays pending.
-    fn watch(&self, resource: &GroupResource, interest: Interest) -> BoxStream<'static, Change>;
+    fn watch(&self, resource: &GroupResource, interest: Interest) -> BoxStream<'static, Change> {
+        let items = self.watch_confirmed(resource, interest, futures::stream::pending().boxed());
+        let change = |item| match item {
+            Watched::Changed(change) => Some(change),
+            Watched::Current(_) => None,
+        };
+        items.filter_map(move |item| std::future::ready(change(item))).boxed()
+    }
+
+    /// Like [`Objects::watch`], and also responds to each number in `queries` with [`Watched::Current`], as soon as the
+    /// store confirms that. The stream ends with `queries`.
+    fn watch_confirmed(
+        &self,
+        resource: &GroupResource,
+        interest: Interest,
+        queries: BoxStream<'static, u64>,
+    ) -> BoxStream<'static, Watched>;
 
     /// Returns every resource that can be listed and deleted. The same `Arc` is returned until the list
     /// changes.

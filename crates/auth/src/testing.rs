@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use crate::authz::rbac::{PolicyKind, Rbac};
 use crate::ports::{
     Change, Context, Deletion, Equivalent, Forms, GroupResource, Interest, Objects, Reinvocation,
-    ServedResource, Trail, UserInfo,
+    ServedResource, Trail, UserInfo, Watched,
 };
 
 /// Runs a future that needs no timer and no socket.
@@ -301,11 +301,18 @@ impl Objects for MemoryObjects {
         }
     }
 
-    fn watch(&self, resource: &GroupResource, _interest: Interest) -> BoxStream<'static, Change> {
+    fn watch_confirmed(
+        &self,
+        resource: &GroupResource,
+        _interest: Interest,
+        queries: BoxStream<'static, u64>,
+    ) -> BoxStream<'static, Watched> {
         let objects = self.objects.lock();
         let current = objects.iter().filter(|((own, _, _), _)| own == resource);
         let current = current.map(|(_, object)| object.clone()).collect();
-        futures::stream::iter([Change::Reset(current)]).chain(futures::stream::pending()).boxed()
+        futures::stream::iter([Watched::Changed(Change::Reset(current))])
+            .chain(queries.map(Watched::Current))
+            .boxed()
     }
 
     fn versions(&self) -> Arc<[ServedResource]> {

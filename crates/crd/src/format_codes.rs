@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-fn pattern(text: &str) -> Regex {
+pub(crate) fn pattern(text: &str) -> Regex {
     // The patterns are the constants below, and a test compiles each of them.
     Regex::new(text).unwrap_or_else(|error| unreachable!("{error}"))
 }

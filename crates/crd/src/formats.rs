@@ -1,6 +1,11 @@
 //! Validates strings against a schema's `format`. An unknown format only causes a warning on the CRD.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use crate::format_codes::pattern;
 
 use coffer_types::codec::times;
 
@@ -96,30 +101,24 @@ fn is_date(text: &str) -> bool {
 
 /// Whether `text` is one or more numbers with units, such as `1h30m` or `1 day`.
 fn is_duration(text: &str) -> bool {
-    const UNITS: [&str; 24] = [
-        "ns", "nano", "nanos", "us", "\u{b5}s", "micro", "micros", "ms", "milli", "millis", "s", "sec",
-        "secs", "m", "min", "mins", "h", "hr", "hour", "hours", "d", "day", "days", "w",
-    ];
-    let mut rest = text.trim().trim_start_matches(['+', '-']);
-    if rest == "0" {
+    const UNITS: [&str; 11] = ["ns", "us", "\u{b5}s", "ms", "s", "m", "h", "hr", "d", "w", "wk"];
+    const UNIT_PREFIXES: [&str; 8] = ["nano", "micro", "milli", "sec", "min", "hour", "day", "week"];
+    static TERM: LazyLock<Regex> = LazyLock::new(|| pattern(r"([0-9]+)[\t\n\f\r ]*([A-Za-z\xb5]+)"));
+
+    if coffer_types::go::duration::parse(text).is_ok() {
         return true;
     }
-    if rest.is_empty() {
-        return false;
-    }
-
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(end);
-        let after = after.trim_start();
-        let end = after.find(|c: char| c.is_ascii_digit() || c.is_whitespace()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        if number.parse::<f64>().is_err() || !UNITS.contains(&unit) {
+    // As upstream, one term with a known unit is enough, and the text around it is ignored.
+    let mut has_known_unit = false;
+    for (_, [number, unit]) in TERM.captures_iter(text).map(|term| term.extract()) {
+        if number.parse::<i64>().is_err() {
             return false;
         }
-        rest = after.trim_start();
+        let unit = unit.to_ascii_lowercase();
+        has_known_unit |=
+            UNITS.contains(&&*unit) || UNIT_PREFIXES.iter().any(|prefix| unit.starts_with(prefix));
     }
-    true
+    has_known_unit
 }
 
 fn is_cidr(text: &str) -> bool {
@@ -160,6 +159,9 @@ mod tests {
         check("date", "2026-13-30", false);
         check("duration", "1h30m", true);
         check("duration", "1 day", true);
+        check("duration", "5 minutes", true);
+        check("duration", "2 Weeks, 1 eon", true);
+        check("duration", "99999999999999999999 days", false);
         check("duration", "1x", false);
         check("duration", "", false);
         check("ipv4", "10.0.0.1", true);

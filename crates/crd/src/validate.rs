@@ -48,7 +48,7 @@ fn invalid(path: &str, shown: impl Into<Shown>, rule: &str) -> FieldError {
     FieldError::invalid(&field(path), shown, format!("{path} in body {rule}"))
 }
 
-/// Validates `value`, and drops its errors if it equals `old`.
+/// Validates `value`, and drops its errors if it equals `old`. Returns the count of [`check_keywords`].
 fn check(
     value: &Value,
     old: Option<&Value>,
@@ -56,16 +56,20 @@ fn check(
     path: &str,
     is_root: bool,
     errors: &mut FieldErrors,
-) {
+) -> usize {
     let before = errors.len();
-    check_keywords(value, old, schema, path, is_root, errors);
+    let checks = check_keywords(value, old, schema, path, is_root, errors);
     if before < errors.len() && old == Some(value) {
         errors.truncate(before);
     }
+    checks
 }
 
 /// Validates `value` against every keyword of `schema`. Errors in children that are unchanged from `old` are dropped,
 /// but not those of `value` itself.
+///
+/// Returns upstream's count of the checks that have applied to the value and its children. It decides which
+/// alternative of a failed `anyOf` or `oneOf` is reported.
 fn check_keywords(
     value: &Value,
     old: Option<&Value>,
@@ -73,29 +77,38 @@ fn check_keywords(
     path: &str,
     is_root: bool,
     errors: &mut FieldErrors,
-) {
+) -> usize {
+    /// The count of a value to which no keyword applies.
+    const BASE_CHECKS: usize = 4;
+
     let types: &[&str] = match (schema.int_or_string, schema.kind.as_str()) {
         (true, _) => &["integer", "string"],
         (false, "") => &[],
         (false, kind) => &[kind],
     };
+    let before = errors.len();
     check_type(value, types, schema.nullable, path, errors);
+    let has_type = usize::from(before == errors.len());
     if value.is_null() {
-        return;
+        return has_type;
     }
 
+    let mut checks = BASE_CHECKS + if types.is_empty() { 0 } else { 1 + has_type };
     if let Some(rules) = &schema.rules {
-        check_composed(value, old, rules, path, errors);
+        checks += check_composed(value, old, rules, path, errors);
         check_scalar(value, rules, path, errors);
     }
-    match value {
-        Value::Array(items) => check_list(items, old, schema, path, errors),
-        Value::Object(_) => check_object(value, old, schema, path, is_root, errors),
-        _ => {}
-    }
+    checks += match value {
+        Value::Array(items) => 2 + check_list(items, old, schema, path, errors),
+        Value::Object(_) => 1 + check_object(value, old, schema, path, is_root, errors),
+        Value::Int(_) | Value::Float(_) => 2,
+        Value::String(_) | Value::Bytes(_) => 1,
+        Value::Null | Value::Bool(_) => 0,
+    };
     if let Some(values) = schema.rules.as_ref().and_then(|rules| rules.values.as_ref()) {
         check_enum(value, values, path, errors);
     }
+    checks
 }
 
 fn type_of(value: &Value) -> &'static str {
@@ -223,15 +236,22 @@ fn old_item<'v>(item: &Value, old: Option<&'v Value>, schema: &Schema) -> Option
     old.and_then(Value::as_array)?.iter().find(has_same_keys)
 }
 
-fn check_list(items: &[Value], old: Option<&Value>, schema: &Schema, path: &str, errors: &mut FieldErrors) {
+fn check_list(
+    items: &[Value],
+    old: Option<&Value>,
+    schema: &Schema,
+    path: &str,
+    errors: &mut FieldErrors,
+) -> usize {
+    let mut checks = 0;
     if let Some(item_schema) = schema.items.as_deref() {
         for (index, item) in items.iter().enumerate() {
             let old = old_item(item, old, schema);
-            check(item, old, item_schema, &format!("{path}[{index}]"), false, errors);
+            checks += check(item, old, item_schema, &format!("{path}[{index}]"), false, errors);
         }
     }
 
-    let Some(rules) = &schema.rules else { return };
+    let Some(rules) = &schema.rules else { return checks };
     let count = i64::try_from(items.len()).unwrap_or(i64::MAX);
     if let Some(limit) = rules.max_items.filter(|limit| *limit < count) {
         errors.push(FieldError::too_many(&field(path), items.len(), usize::try_from(limit).unwrap_or(0)));
@@ -239,6 +259,7 @@ fn check_list(items: &[Value], old: Option<&Value>, schema: &Schema, path: &str,
     if let Some(limit) = rules.min_items.filter(|limit| count < *limit) {
         errors.push(invalid(path, count, &format!("should have at least {limit} items")));
     }
+    checks
 }
 
 /// Validates the number of an object's members, its required members, and then each member against its own schema.
@@ -249,8 +270,8 @@ fn check_object(
     path: &str,
     is_root: bool,
     errors: &mut FieldErrors,
-) {
-    let Some(members) = value.as_object() else { return };
+) -> usize {
+    let Some(members) = value.as_object() else { return 0 };
     // `old` looks up a member's value before an update, because an unchanged value is exempt from errors. The root's
     // `kind` and `apiVersion` come from the request, so they are never exempt.
     let old = |name: &str| {
@@ -275,6 +296,7 @@ fn check_object(
         errors.push(FieldError::required(&field(&child_path(path, name)), ""));
     }
 
+    let mut checks = 0;
     for (name, member) in members {
         let here = child_path(path, name);
         match (schema.property(name), &schema.additional) {
@@ -282,9 +304,9 @@ fn check_object(
                 // The root's metadata is validated by the rules for all objects. A schema may restrict only its names.
                 check_names(member, old(name), schema, &here, errors);
             }
-            (Some(property), _) => check(member, old(name), property, &here, false, errors),
+            (Some(property), _) => checks += check(member, old(name), property, &here, false, errors),
             (None, Additional::Schema(additional)) => {
-                check(member, old(name), additional, &here, false, errors);
+                checks += check(member, old(name), additional, &here, false, errors);
             }
             (None, Additional::Flag(false)) => {
                 let shown = if path.is_empty() { "." } else { path };
@@ -294,6 +316,7 @@ fn check_object(
             (None, Additional::Flag(true) | Additional::Absent) => {}
         }
     }
+    checks
 }
 
 /// Validates the root's `metadata.name` and `metadata.generateName` against the root's `schema`.
@@ -307,36 +330,63 @@ fn check_names(metadata: &Value, old: Option<&Value>, schema: &Schema, path: &st
     }
 }
 
-/// Validates `value` against the keywords `anyOf`, `oneOf`, `allOf` and `not`.
-fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str, errors: &mut FieldErrors) {
-    // `attempt` returns the errors of the value under one alternative. In an update, a value that equals `old` is
-    // normally exempt from errors. Here only its children are, or else every alternative would match.
+/// The result of validating a value against one alternative of `anyOf`, `oneOf`, `allOf` or `not`.
+#[derive(Default)]
+struct Attempt {
+    errors: FieldErrors,
+    /// The count of [`check_keywords`].
+    checks: usize,
+}
+
+impl Attempt {
+    fn is_valid(&self) -> bool {
+        self.errors.is_empty()
+    }
+
+    /// Adds the errors to `errors`, and returns the count of checks.
+    fn report(self, errors: &mut FieldErrors) -> usize {
+        errors.extend(self.errors);
+        self.checks
+    }
+}
+
+/// Validates `value` against the keywords `anyOf`, `oneOf`, `allOf` and `not`. Returns the count of
+/// [`check_keywords`].
+fn check_composed(
+    value: &Value,
+    old: Option<&Value>,
+    rules: &Rules,
+    path: &str,
+    errors: &mut FieldErrors,
+) -> usize {
+    // In an update, a value that equals `old` is normally exempt from errors. Here only its children are, or else every
+    // alternative would match.
     let attempt = |schema: &Schema| {
         let mut errors = FieldErrors::new();
-        check_keywords(value, old, schema, path, false, &mut errors);
-        errors
+        let checks = check_keywords(value, old, schema, path, false, &mut errors);
+        Attempt { errors, checks }
     };
     // Upstream reports these errors without their field, as `<nil>`.
     let composed = |rule: String| FieldError::invalid(&Path::new(NO_FIELD), "", format!("\"{path}\" {rule}"));
+    let mut checks = 0;
 
-    // If no alternative matches, the errors of the `closest` one, which has the fewest, are reported too.
     if !rules.any_of.is_empty() {
-        let attempts: Vec<_> = rules.any_of.iter().map(attempt).collect();
-        if attempts.iter().all(|errors| !errors.is_empty()) {
+        let closest = closest(rules.any_of.iter().map(attempt).collect());
+        if !closest.is_valid() {
             errors.push(composed("must validate at least one schema (anyOf)".to_owned()));
-            errors.extend(closest(attempts));
         }
+        checks += closest.report(errors);
     }
 
     if !rules.one_of.is_empty() {
         let attempts: Vec<_> = rules.one_of.iter().map(attempt).collect();
-        match attempts.iter().filter(|errors| errors.is_empty()).count() {
-            1 => {}
+        match attempts.iter().filter(|attempt| attempt.is_valid()).count() {
+            1 => checks += closest(attempts).checks,
             0 => {
                 errors.push(composed(
                     "must validate one and only one schema (oneOf). Found none valid".to_owned(),
                 ));
-                errors.extend(closest(attempts));
+                checks += closest(attempts).report(errors);
             }
             several => errors.push(composed(format!(
                 "must validate one and only one schema (oneOf). Found {several} valid alternatives"
@@ -346,21 +396,23 @@ fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str,
 
     if !rules.all_of.is_empty() {
         let attempts: Vec<_> = rules.all_of.iter().map(attempt).collect();
-        let failed = attempts.iter().filter(|errors| !errors.is_empty()).count();
+        let failed = attempts.iter().filter(|attempt| !attempt.is_valid()).count();
         let all_failed = failed == attempts.len();
-        errors.extend(attempts.into_iter().flatten());
+        checks += attempts.into_iter().map(|attempt| attempt.report(errors)).sum::<usize>();
         if 0 < failed {
             let more = if all_failed { ". None validated" } else { "" };
             errors.push(composed(format!("must validate all the schemas (allOf){more}")));
         }
     }
 
-    if rules.not.as_deref().is_some_and(|not| attempt(not).is_empty()) {
+    if rules.not.as_deref().is_some_and(|not| attempt(not).is_valid()) {
         errors.push(composed("must not validate the schema (not)".to_owned()));
     }
+    checks
 }
 
-/// Returns the errors of the `anyOf` or `oneOf` alternative that has the fewest.
-fn closest(attempts: Vec<FieldErrors>) -> FieldErrors {
-    attempts.into_iter().min_by_key(Vec::len).unwrap_or_default()
+/// Returns the first valid alternative, or else the first to which the most checks have applied.
+fn closest(attempts: Vec<Attempt>) -> Attempt {
+    let rank = |attempt: &Attempt| (!attempt.is_valid()).then_some(std::cmp::Reverse(attempt.checks));
+    attempts.into_iter().min_by_key(rank).unwrap_or_default()
 }

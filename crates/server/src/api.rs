@@ -254,7 +254,7 @@ fn built_in(
         printer: Printer::BuiltIn(row.group, row.kind),
         terminating: false,
         deprecation: (row.kind == "Endpoints").then(|| ENDPOINTS_DEPRECATION.to_owned()),
-        definition_version: String::new(),
+        definition_digest: Vec::new(),
         retired: None,
     })
 }

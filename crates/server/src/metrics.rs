@@ -9,10 +9,10 @@ use coffer_runtime::metrics::{Family, Registry};
 use coffer_store::Storage;
 use coffer_store::statistics::REQUEST_SECONDS;
 use coffer_types::time::Clock;
+use parking_lot::Mutex;
 
 use self::storage::StorageMetrics;
-use crate::resources::Resources;
-use crate::resources::info::ResourceInfo;
+use crate::resources::{Resource, Resources};
 use crate::route::RequestInfo;
 
 /// The subresources that may appear as a metric label of a failed request. Other names are dropped, because a client
@@ -24,7 +24,7 @@ const SUBRESOURCES: [&str; 8] =
 pub(crate) struct Metrics {
     requests: Arc<Family>,
     durations: Arc<Family>,
-    watchers: Arc<Family>,
+    watchers: Arc<Mutex<Arc<Family>>>,
     stored: StorageMetrics,
     registry: Arc<Registry>,
     storage: Arc<Storage>,
@@ -46,11 +46,11 @@ impl Metrics {
                 LABELS,
                 REQUEST_SECONDS,
             ),
-            watchers: registry.gauge(
+            watchers: Arc::new(Mutex::new(registry.gauge(
                 "apiserver_longrunning_requests",
                 "Gauge of all active long-running apiserver requests broken out by verb, group, version, resource and scope.",
                 &["verb", "group", "version", "resource"],
-            ),
+            ))),
             stored: StorageMetrics::new(&registry),
             registry,
             storage,
@@ -91,10 +91,21 @@ impl Metrics {
         }
     }
 
+    /// Removes the series of a resource whose CRD is gone.
+    pub(crate) fn remove_resource(&self, group: &str, resource: &str) {
+        for family in [&self.requests, &self.durations] {
+            family.remove(|labels| labels[1] == group && labels[3] == resource);
+        }
+        let qualified = coffer_types::status::qualified(group, resource);
+        crate::encryption::transform_metrics::operations(&self.registry).remove_starting_with(&[&qualified]);
+    }
+
     /// Counts a watch as open until the returned guard is dropped.
-    pub(crate) fn watcher(&self, info: &ResourceInfo) -> WatcherGauge {
+    pub(crate) fn watcher(&self, resource: &Resource) -> WatcherGauge {
+        let info = &resource.info;
         let labels = [info.group.clone(), info.version.clone(), info.plural.clone()];
-        let gauge = WatcherGauge { family: Arc::clone(&self.watchers), labels };
+        let gauge =
+            WatcherGauge { family: Arc::clone(&self.watchers), labels, is_custom: resource.is_custom() };
         gauge.add(1.0);
         gauge
     }
@@ -102,14 +113,22 @@ impl Metrics {
 
 /// Keeps one watch counted in `apiserver_longrunning_requests` until it is dropped.
 pub(crate) struct WatcherGauge {
-    family: Arc<Family>,
+    /// The lock keeps a series from being removed while another watch is added to it.
+    family: Arc<Mutex<Arc<Family>>>,
     labels: [String; 3],
+    /// Whether the series is removed with the last watch, because the resource may be gone.
+    is_custom: bool,
 }
 
 impl WatcherGauge {
     fn add(&self, amount: f64) {
         let [group, version, resource] = &self.labels;
-        self.family.add(&["WATCH", group, version, resource], amount);
+        let labels = ["WATCH", group, version, resource];
+        let family = self.family.lock();
+        family.add(&labels, amount);
+        if self.is_custom && family.value(&labels) <= 0.0 {
+            family.remove_starting_with(&labels);
+        }
     }
 }
 

@@ -141,7 +141,7 @@ pub(crate) async fn chunked_list(
     Ok(Response::from_parts(parts, ListBody::new(writer, ready, compressed).boxed_unsync()))
 }
 
-fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     headers
         .get_all(ACCEPT_ENCODING)
         .iter()
@@ -150,13 +150,13 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
         .any(|coding| coding.trim().split(';').next() == Some("gzip"))
 }
 
-fn set_gzip_headers(headers: &mut HeaderMap) {
+pub(crate) fn set_gzip_headers(headers: &mut HeaderMap) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
 }
 
 /// Adds the body to `response`, compressed if it is large and the client accepts gzip.
-pub(crate) fn compressed(response: Response<()>, bytes: Vec<u8>, headers: &HeaderMap) -> Response<Body> {
+fn compressed(response: Response<()>, bytes: Vec<u8>, headers: &HeaderMap) -> Response<Body> {
     let (mut parts, ()) = response.into_parts();
     if accepts_gzip(headers) && bytes.len() > GZIP_THRESHOLD {
         set_gzip_headers(&mut parts.headers);

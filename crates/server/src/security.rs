@@ -370,7 +370,7 @@ mod tests {
         }
         assert_eq!(security.admission.len(), 17);
         assert_eq!(security.create_only.len(), 7);
-        assert_eq!(security.controllers.len(), 14);
+        assert_eq!(security.controllers.len(), 15);
     }
 
     #[test]

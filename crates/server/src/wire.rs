@@ -208,6 +208,26 @@ impl Wire {
         }
     }
 
+    /// Returns the result of a dry run as a read would return it. That of a custom resource gets the defaults of the
+    /// fields that the write has dropped, such as `status`.
+    pub(crate) fn as_read(&self, object: Value) -> Result<Value, Status> {
+        match self {
+            Self::BuiltIn(_) => Ok(object),
+            Self::Custom(wire) => {
+                wire.accept(object, Vec::new()).map(|read| read.object).map_err(Status::plain)
+            }
+        }
+    }
+
+    /// Whether a request body is an object that has labels before its defaults are filled in.
+    pub(crate) fn has_labels(&self, body: &[u8], media: Media) -> bool {
+        let decoded = match self {
+            Self::BuiltIn(wire) => BuiltInWire { strategy: None, ..wire.clone() }.decode(body, media),
+            Self::Custom(wire) => wire.decode(body, media),
+        };
+        decoded.is_ok_and(|decoded| !decoded.object.labels().is_empty())
+    }
+
     /// Applies a strategic merge patch to a tree in JSON form.
     pub(crate) fn strategic(
         &self,

@@ -373,6 +373,11 @@ pub trait Registry: Send + Sync + 'static {
     /// stream's only item.
     async fn watch(&self, options: WatchOptions) -> Result<EventStream, Status>;
 
+    /// Waits until every change that the store has acknowledged before this call is queued for the open watches.
+    ///
+    /// It fails if the store cannot be reached, or the watch cache stays behind it.
+    async fn catch_up(&self) -> Result<(), Status>;
+
     /// Decodes a stored object and sets its `resourceVersion`.
     fn decode(&self, stored: &Stored) -> Result<Value, Status>;
 

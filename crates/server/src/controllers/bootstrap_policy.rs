@@ -9,7 +9,7 @@ use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Edit, Event, Mirror, Target};
+use super::{Action, Controller, Edit, Event, Key, Mirror, Target, queue};
 
 /// The controller that creates or repairs the default RBAC roles and bindings at start, and then stops. An
 /// administrator's later changes are kept.
@@ -95,14 +95,18 @@ impl Controller for BootstrapPolicy {
             return Vec::new();
         }
 
-        // All writes are requested after the first lists and at each resync, but not again for every object that
-        // arrives.
-        let actions = if is_full_sync { self.actions() } else { Vec::new() };
-        if actions.is_empty() && (is_full_sync || self.is_done()) {
+        if self.is_done() {
             self.done.store(true, Ordering::Release);
             self.expected = Vec::new();
             self.stored = Default::default();
+            return Vec::new();
         }
-        actions
+        // All writes are requested after the first lists and at each resync, but not again for every object that
+        // arrives.
+        queue(is_full_sync.then(Key::default))
+    }
+
+    fn reconcile(&self, _policy: &Key) -> Vec<Action> {
+        self.actions()
     }
 }

@@ -1,12 +1,12 @@
 //! Creates the objects that every cluster has: the system PriorityClasses, the default ServiceCIDR, and the Service
 //! `kubernetes`.
 
-use coffer_auth::ports::{GroupResource, ServedResource};
+use coffer_auth::ports::{GroupResource, Interest, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::kinds::system_priority_classes;
 
-use super::{Action, Controller, Event, Mirror, core};
+use super::{Action, Controller, Event, Key, Mirror, core, queue};
 use crate::service_addresses::Range;
 
 /// The controller that creates the system PriorityClasses, the default ServiceCIDR and the Service `kubernetes`, and
@@ -46,24 +46,47 @@ impl Controller for ClusterDefaults {
         vec![priority_classes(), service_cidrs(), core("services")]
     }
 
-    fn step(&mut self, event: Event) -> Vec<Action> {
-        if let Event::Changed(resource, change) = event {
-            match resource.resource.as_str() {
-                "priorityclasses" => self.priority_classes.apply(change),
-                "servicecidrs" => self.service_cidrs.apply(change),
-                _ => self.services.apply(change),
-            }
+    fn interest(&self, resource: &GroupResource) -> Interest {
+        if *resource == core("services") {
+            Interest::Field("metadata.name", "kubernetes")
+        } else {
+            Interest::Metadata
         }
+    }
 
+    fn step(&mut self, event: Event) -> Vec<Action> {
+        let resources = match event {
+            Event::Changed(resource, change) => {
+                match resource.resource.as_str() {
+                    "priorityclasses" => self.priority_classes.apply(change),
+                    "servicecidrs" => self.service_cidrs.apply(change),
+                    _ => self.services.apply(change),
+                };
+                vec![resource]
+            }
+            _ => self.watches(&[]),
+        };
+        queue(resources.iter().map(|resource| Key::new(&resource.group, &resource.resource)))
+    }
+
+    fn inputs(&self, key: &Key) -> Option<Vec<GroupResource>> {
+        Some(vec![GroupResource::new(&key.namespace, &key.name)])
+    }
+
+    /// Creates the missing objects of the resource whose group and plural are `key`.
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
         let mut actions = Vec::new();
-        if self.priority_classes.synced() {
+        if key.name == "priorityclasses" && self.priority_classes.synced() {
             let missing = system_priority_classes();
             let missing =
                 missing.into_iter().filter(|class| self.priority_classes.get("", class.name()).is_none());
             actions.extend(missing.map(|class| Action::Create(priority_classes(), class)));
         }
 
-        if self.service_cidrs.synced() && self.service_cidrs.get("", "kubernetes").is_none() {
+        if key.name == "servicecidrs"
+            && self.service_cidrs.synced()
+            && self.service_cidrs.get("", "kubernetes").is_none()
+        {
             let mut range = Value::object();
             range.set_type("networking.k8s.io/v1", "ServiceCIDR");
             range.set_meta_str("name", "kubernetes");
@@ -71,7 +94,10 @@ impl Controller for ClusterDefaults {
             actions.push(Action::Create(service_cidrs(), range));
         }
 
-        if self.services.synced() && self.services.get("default", "kubernetes").is_none() {
+        if key.name == "services"
+            && self.services.synced()
+            && self.services.get("default", "kubernetes").is_none()
+        {
             actions.push(Action::Create(core("services"), self.service()));
         }
         actions

@@ -8,7 +8,7 @@
 //! | was emptied, but objects remain | retry after a delay |
 //! | was emptied, and nothing remains | update the condition; remove the finalizer |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_auth::ports::{Change, GroupResource, ServedResource};
@@ -19,7 +19,7 @@ use coffer_types::go::quote::aggregate;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
-use super::{Action, Condition, Controller, Edit, Event, Mirror, Report, Target};
+use super::{Action, Condition, Controller, Edit, Event, Key, Mirror, Report, Target, queue};
 use crate::resources::custom::has_store;
 
 const GROUP: &str = "apiextensions.k8s.io";
@@ -30,11 +30,10 @@ const RETRY: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct CrdLifecycle {
     definitions: Mirror,
-    /// The status writes that the watch has not delivered yet, by CRD name, each with the CRD that it produces. The
-    /// resource names that they accept count as taken, and only a resync repeats a write.
-    pending: BTreeMap<String, (Edit, Value)>,
-    /// The names of the CRDs whose objects are being deleted.
-    emptying: BTreeSet<String>,
+    /// The CRDs that lack a requested name or a condition.
+    unsettled: BTreeSet<Key>,
+    /// The deleted CRDs that wait for their next attempt.
+    waiting: BTreeSet<Key>,
 }
 
 pub(super) fn definitions() -> GroupResource {
@@ -42,76 +41,57 @@ pub(super) fn definitions() -> GroupResource {
 }
 
 impl CrdLifecycle {
-    fn record(&mut self, mut change: Change) {
+    /// Caches a change, and requests the reconciliation of each changed CRD and of the names in its group.
+    fn record(&mut self, mut change: Change) -> Vec<Action> {
         let objects = match &mut change {
-            Change::Reset(objects) => {
-                self.pending.clear();
-                objects.as_mut_slice()
-            }
+            Change::Reset(objects) => objects.as_mut_slice(),
             Change::Applied(object) | Change::Deleted(object) => std::slice::from_mut(&mut **object),
         };
+        let mut groups = BTreeSet::new();
         for object in objects {
-            self.pending.remove(object.name());
+            groups.insert(names_of_group(object));
             // The schemas take nearly all the memory of a CRD, and no name depends on them.
             object.remove(&["spec", "versions"]);
         }
-        self.definitions.apply(change);
+
+        let keys = self.definitions.apply(change);
+        for key in &keys {
+            let live =
+                self.definitions.get("", &key.name).filter(|found| found.deletion_timestamp().is_none());
+            match live.and_then(|definition| naming_edit(definition, std::iter::empty())) {
+                Some(_) => self.unsettled.insert(key.clone()),
+                None => self.unsettled.remove(key),
+            };
+        }
+        queue(groups.into_iter().chain(keys))
     }
 
-    /// Returns a CRD as it will be once its pending status write has succeeded.
-    fn expected<'a>(&'a self, definition: &'a Value) -> &'a Value {
-        self.pending.get(definition.name()).map_or(definition, |(_, written)| written)
+    fn unsettled(&self) -> impl Iterator<Item = &Value> {
+        self.unsettled.iter().filter_map(|key| self.definitions.get("", &key.name))
     }
 
-    fn reconcile_all(&mut self) -> Vec<Action> {
+    /// Accepts the names of a group's CRDs in turn. A name that one of them gets counts as taken for the next.
+    fn accept_names(&self, group: &str) -> Vec<Action> {
         let mut actions = Vec::new();
-        let mut starting = Vec::new();
-        for definition in self.definitions.iter() {
-            if definition.deletion_timestamp().is_none() {
-                let all = self.definitions.iter().map(|other| self.expected(other));
-                if let Some((edit, written)) = naming_edit(self.expected(definition), all) {
-                    actions.push(Action::Edit(Target::of(&definitions(), definition), edit.clone()));
-                    self.pending.insert(definition.name().to_owned(), (edit, written));
-                }
-            } else if definition.finalizers().contains(&FINALIZER)
-                && !self.emptying.contains(definition.name())
-            {
-                if !has_store(definition) {
-                    let release = Edit::RemoveFinalizer(FINALIZER.to_owned());
-                    actions.push(Action::Edit(Target::of(&definitions(), definition), release));
-                    continue;
-                }
-
-                let in_progress = terminating(
-                    "True",
-                    "InstanceDeletionInProgress",
-                    "CustomResource deletion is in progress",
-                );
-                actions.push(Action::Edit(
-                    Target::of(&definitions(), definition),
-                    Edit::Conditions(vec![in_progress]),
-                ));
-                actions.push(Action::EmptyResource(resource_of(definition)));
-                starting.push(definition.name().to_owned());
+        let mut written = Vec::new();
+        for definition in self.unsettled().filter(|definition| group_of(definition) == group) {
+            if let Some((edit, changed)) = naming_edit(definition, self.definitions.iter().chain(&written)) {
+                actions.push(Action::Edit(Target::of(&definitions(), definition), edit));
+                written.push(changed);
             }
         }
-        self.emptying.extend(starting);
         actions
     }
 
     /// Handles the result of deleting a CRD's objects: removes the finalizer if none is left, and otherwise schedules
     /// a retry.
     fn emptied(&mut self, name: &str, report: &Report) -> Vec<Action> {
-        let Some(definition) =
-            self.definitions.get("", name).filter(|found| found.deletion_timestamp().is_some())
-        else {
-            self.emptying.remove(name);
+        let Some(definition) = self.definitions.get("", name).filter(|found| is_held(found)) else {
             return Vec::new();
         };
 
         let target = Target::of(&definitions(), definition);
         if report.remaining.is_empty() && report.errors.is_empty() {
-            self.emptying.remove(name);
             let completed = terminating("False", "InstanceDeletionCompleted", "removed all instances");
             return vec![
                 Action::Edit(target.clone(), Edit::Conditions(vec![completed])),
@@ -125,8 +105,8 @@ impl CrdLifecycle {
             let failed = terminating("True", "InstanceDeletionFailed", &message);
             actions.push(Action::Edit(target, Edit::Conditions(vec![failed])));
         }
-        let again = Event::Emptied { namespace: name.to_owned(), report: Report::pending() };
-        actions.push(Action::Later(RETRY, Box::new(again)));
+        self.waiting.insert(Key::named(name));
+        actions.push(Action::Later(RETRY, Box::new(Event::Due(Key::named(name)))));
         actions
     }
 }
@@ -142,30 +122,50 @@ impl Controller for CrdLifecycle {
 
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
-            Event::Changed(_, change) => {
-                self.record(change);
-                self.reconcile_all()
-            }
-            Event::Emptied { namespace, report } if report == Report::pending() => {
-                self.emptying.remove(&namespace);
-                self.reconcile_all()
-            }
+            Event::Changed(_, change) => self.record(change),
+            Event::Due(key) => queue(self.waiting.take(&key)),
             Event::Emptied { namespace, report } => self.emptied(&namespace, &report),
             Event::Resync => {
-                let repeat = |(edit, written): &(Edit, Value)| {
-                    Action::Edit(Target::of(&definitions(), written), edit.clone())
-                };
-                let mut actions: Vec<Action> = self.pending.values().map(repeat).collect();
-                actions.extend(self.reconcile_all());
-                actions
+                let groups = BTreeSet::from_iter(self.unsettled().map(names_of_group));
+                queue(groups.into_iter().chain(self.definitions.keys()))
             }
-            Event::OwnersChecked { .. }
-            | Event::Watching(_)
-            | Event::Silent { .. }
-            | Event::Recount { .. }
-            | Event::Read { .. } => Vec::new(),
+            _ => Vec::new(),
         }
     }
+
+    /// Reconciles the names of a group for a key of [`names_of_group`], and otherwise the deletion of a CRD.
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        if key.name.is_empty() {
+            return self.accept_names(&key.namespace);
+        }
+        let held = self.definitions.get("", &key.name).filter(|found| is_held(found));
+        let Some(definition) = held.filter(|_| !self.waiting.contains(key)) else { return Vec::new() };
+
+        let target = Target::of(&definitions(), definition);
+        if !has_store(definition) {
+            return vec![Action::Edit(target, Edit::RemoveFinalizer(FINALIZER.to_owned()))];
+        }
+        let in_progress =
+            terminating("True", "InstanceDeletionInProgress", "CustomResource deletion is in progress");
+        vec![
+            Action::Edit(target, Edit::Conditions(vec![in_progress])),
+            Action::EmptyResource(resource_of(definition)),
+        ]
+    }
+}
+
+/// Whether a CRD is deleted, and waits until its objects are.
+fn is_held(definition: &Value) -> bool {
+    definition.deletion_timestamp().is_some() && definition.finalizers().contains(&FINALIZER)
+}
+
+fn group_of(definition: &Value) -> &str {
+    definition.str_at(&["spec", "group"])
+}
+
+/// Returns the key under which the names of all CRDs in the group of `definition` are reconciled together.
+fn names_of_group(definition: &Value) -> Key {
+    Key::new(group_of(definition), "")
 }
 
 fn resource_of(definition: &Value) -> GroupResource {

@@ -8,10 +8,11 @@
 //! | not deleted | none is left, none waits | delete, with the propagation that its finalizers request |
 //! | not deleted | none is left, some wait for it | delete, in the foreground if it has dependents |
 //! | not deleted | some remain, others are gone or wait | remove the references to the others |
-//! | deleted in the foreground | – | reconcile each dependent; without blocking ones remove `foregroundDeletion` |
-//! | deleted with `orphan` | – | remove the reference from each dependent; without any remove `orphan` |
+//! | any | some are deleted with `orphan` | remove the references to those |
+//! | deleted in the foreground | – | without blocking dependents, remove `foregroundDeletion` |
+//! | deleted with `orphan` | – | without dependents, remove `orphan` |
 //!
-//! An owner waits when it is being deleted in the foreground.
+//! An owner waits when it is being deleted in the foreground. The name of a [`Key`] is a UID.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use coffer_auth::ports::{Change, GroupResource, Interest, Propagation, ServedRes
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Edit, Event, OptionalController, Owner, Precondition, Target};
+use super::{Action, Controller, Edit, Event, Key, OptionalController, Owner, Precondition, Target, queue};
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -41,7 +42,7 @@ pub(super) struct GarbageCollector {
     /// Resources whose first list has arrived.
     seen: HashSet<GroupResource>,
     /// The resources that are watched.
-    watched: Vec<GroupResource>,
+    watched: HashSet<GroupResource>,
     /// Whether the first list of every watched resource has arrived. Nothing is decided before that.
     complete: bool,
 }
@@ -85,6 +86,10 @@ impl Node {
         self.deleted && self.foreground
     }
 
+    fn orphans_dependents(&self) -> bool {
+        self.deleted && self.orphan && !self.foreground
+    }
+
     /// Identifies this object, whose UID is `uid`, for an edit, a deletion or a check of its owners.
     fn target(&self, uid: &str) -> Target {
         Target {
@@ -104,22 +109,22 @@ impl GarbageCollector {
         reachable.then_some(owner)
     }
 
-    /// Adds or replaces an object in the graph, and reconciles it and the owners that it no longer references.
-    fn put(&mut self, resource: &GroupResource, object: &Value) -> Vec<Action> {
+    /// Adds or replaces an object in the graph, and returns the UIDs of the objects that this affects.
+    fn put(&mut self, resource: &GroupResource, object: &Value) -> Vec<String> {
         let node = Node::new(self.shared_resource(resource), self.shared_namespace(object), object);
-        let uid = object.uid().to_owned();
-
-        let mut former_owners = self.unlink(&uid);
-        former_owners.retain(|owner| !node.owners.iter().any(|own| own.uid == *owner));
-        for owner in &node.owners {
-            self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
+        let uid = object.uid();
+        if self.nodes.get(uid) == Some(&node) {
+            return Vec::new();
         }
-        self.nodes.insert(uid.as_str().into(), node);
 
-        let mut actions = self.reconcile(&uid);
-        // A former owner may have waited only for this object.
-        actions.extend(former_owners.iter().flat_map(|owner| self.reconcile(owner)));
-        actions
+        // An owner may have waited only for this object.
+        let former_owners = self.unlink(uid);
+        for owner in &node.owners {
+            self.dependents.entry(owner.uid.clone()).or_default().insert(uid.to_owned());
+        }
+        let dependents = if node.deleted { self.dependents_of(uid) } else { Vec::new() };
+        self.nodes.insert(uid.into(), node);
+        std::iter::once(uid.to_owned()).chain(dependents).chain(former_owners).collect()
     }
 
     fn shared_resource(&mut self, resource: &GroupResource) -> Arc<GroupResource> {
@@ -157,77 +162,99 @@ impl GarbageCollector {
         owners
     }
 
-    fn remove(&mut self, uid: &str) -> Vec<Action> {
+    /// Removes an object from the graph, and returns the UIDs of the objects that this affects.
+    fn remove(&mut self, uid: &str) -> Vec<String> {
         let owners = self.unlink(uid);
         self.nodes.remove(uid);
-        let affected = self.dependents_of(uid).into_iter().chain(owners);
-        affected.collect::<Vec<_>>().iter().flat_map(|uid| self.reconcile(uid)).collect()
+        self.dependents_of(uid).into_iter().chain(owners).collect()
+    }
+
+    /// Removes the objects that are `gone`, and returns the UIDs of the objects that this affects.
+    fn remove_all(&mut self, gone: impl Fn(&str, &Node) -> bool) -> Vec<String> {
+        let gone = self.nodes.iter().filter(|(uid, node)| gone(uid, node));
+        let gone = Vec::from_iter(gone.map(|(uid, _)| uid.clone()));
+        gone.iter().flat_map(|uid| self.remove(uid)).collect()
     }
 
     /// Replaces all objects of a resource in the graph with those of a new list.
-    fn reset(&mut self, resource: &GroupResource, objects: &[Value]) -> Vec<Action> {
-        let present: HashSet<&str> = objects.iter().map(|object| object.uid()).collect();
-        let gone: Vec<String> = self
-            .nodes
-            .iter()
-            .filter(|(uid, node)| *node.resource == *resource && !present.contains(&***uid))
-            .map(|(uid, _)| uid.to_string())
-            .collect();
-
-        let mut actions: Vec<Action> = objects.iter().flat_map(|object| self.put(resource, object)).collect();
-        actions.extend(gone.iter().flat_map(|uid| self.remove(uid)));
-
-        self.seen.insert(resource.clone());
-        if !self.complete && self.watched.iter().all(|resource| self.seen.contains(resource)) {
-            self.complete = true;
-            return self.reconcile_all();
+    fn reset(&mut self, resource: &GroupResource, objects: &[Value]) -> Vec<String> {
+        let mut affected = Vec::new();
+        if self.resources.contains(resource) {
+            let present: HashSet<&str> = objects.iter().map(|object| object.uid()).collect();
+            affected = self.remove_all(|uid, node| *node.resource == *resource && !present.contains(uid));
         }
-        actions
+        affected.extend(objects.iter().flat_map(|object| self.put(resource, object)));
+        self.seen.insert(resource.clone());
+        self.check_complete().unwrap_or(affected)
+    }
+
+    /// Drops all that belongs to resources other than `watched`, as after the deletion of a CRD.
+    fn watch(&mut self, watched: Vec<GroupResource>) -> Vec<String> {
+        self.watched = watched.into_iter().collect();
+        self.seen.retain(|resource| self.watched.contains(resource));
+        let gone = Vec::from_iter(self.resources.extract_if(|resource| !self.watched.contains(&**resource)));
+        // Each node shares its resource, so the graph is searched only if it still has such a node.
+        let has_nodes = gone.iter().any(|resource| 1 < Arc::strong_count(resource));
+        let affected =
+            if has_nodes { self.remove_all(|_, node| gone.contains(&node.resource)) } else { Vec::new() };
+        self.check_complete().unwrap_or(affected)
+    }
+
+    /// Returns [`Self::candidates`] if the graph has just become complete.
+    fn check_complete(&mut self) -> Option<Vec<String>> {
+        if self.complete || !self.watched.is_subset(&self.seen) {
+            return None;
+        }
+        self.complete = true;
+        Some(self.candidates())
     }
 
     fn dependents_of(&self, uid: &str) -> Vec<String> {
         self.dependents.get(uid).map(|dependents| dependents.iter().cloned().collect()).unwrap_or_default()
     }
 
-    fn reconcile_all(&self) -> Vec<Action> {
-        let mut uids: Vec<&str> = self.nodes.keys().map(|uid| &**uid).collect();
+    /// Returns the UIDs of the objects that can need an action.
+    fn candidates(&self) -> Vec<String> {
+        let candidates = self.nodes.iter().filter(|(_, node)| node.deleted || !node.owners.is_empty());
+        let mut uids = Vec::from_iter(candidates.map(|(uid, _)| uid.to_string()));
         uids.sort_unstable();
-        uids.into_iter().flat_map(|uid| self.reconcile(uid)).collect()
+        uids
     }
 
-    /// Returns the garbage collector's next actions for one object: advancing its foreground or orphaning deletion, or
-    /// dealing with owners that are missing or wait for it.
-    fn reconcile(&self, uid: &str) -> Vec<Action> {
-        let Some(node) = self.nodes.get(uid).filter(|_| self.complete) else { return Vec::new() };
-        if node.waits_for_dependents() {
-            return self.foreground(uid, node);
+    /// Returns the next action for an object as a dependent, if its owners are missing, orphan it or wait for it.
+    fn leave_owners(&self, uid: &str, node: &Node) -> Option<Action> {
+        let orphans =
+            |owner: &&Owner| self.nodes.get(owner.uid.as_str()).is_some_and(Node::orphans_dependents);
+        let orphaning = Vec::from_iter(node.owners.iter().filter(orphans).map(|owner| owner.uid.clone()));
+        if !orphaning.is_empty() {
+            return Some(Action::Edit(node.target(uid), Edit::RemoveOwners(orphaning)));
         }
-        if node.deleted && node.orphan {
-            return self.orphan(uid, node);
-        }
-        if node.deleted || node.owners.is_empty() {
-            return Vec::new();
+        if node.deleted {
+            return None;
         }
 
         let unknown: Vec<Owner> =
             node.owners.iter().filter(|owner| self.owner(node, &owner.uid).is_none()).cloned().collect();
         if unknown.is_empty() {
-            return self.decide(uid, node, &[]).into_iter().collect();
+            self.decide(uid, node, &[])
+        } else {
+            Some(Action::CheckOwners(node.target(uid), unknown))
         }
-        vec![Action::CheckOwners(node.target(uid), unknown)]
     }
 
-    /// Advances the foreground deletion of `owner`: removes its finalizer once nothing blocks it, and until then
-    /// reconciles its dependents.
-    fn foreground(&self, uid: &str, owner: &Node) -> Vec<Action> {
-        let dependents = self.dependents_of(uid);
+    /// Returns the edit that removes the finalizer of a deleted owner, once its dependents no longer hold it.
+    fn release(&self, uid: &str, owner: &Node) -> Option<Action> {
         // In a cycle of owners, each would wait for the next for ever.
-        if self.blockers(uid).all(|blocker| self.waits_for(blocker, uid)) {
-            return vec![Action::Edit(owner.target(uid), Edit::RemoveFinalizer(FOREGROUND.to_owned()))];
-        }
-        let is_live = |uid: &&String| self.nodes.get(uid.as_str()).is_some_and(|node| !node.deleted);
-        let waiting = dependents.iter().filter(is_live);
-        waiting.flat_map(|uid| self.reconcile(uid)).collect()
+        let finalizer = if owner.waits_for_dependents()
+            && self.blockers(uid).all(|blocker| self.waits_for(blocker, uid))
+        {
+            FOREGROUND
+        } else if owner.orphans_dependents() && !self.dependents.contains_key(uid) {
+            ORPHAN
+        } else {
+            return None;
+        };
+        Some(Action::Edit(owner.target(uid), Edit::RemoveFinalizer(finalizer.to_owned())))
     }
 
     /// The UIDs of the dependents that block the foreground deletion of an owner.
@@ -251,19 +278,6 @@ impl GarbageCollector {
             }
         }
         false
-    }
-
-    /// Removes the references to `owner` from its dependents, and its finalizer once it has none.
-    fn orphan(&self, uid: &str, owner: &Node) -> Vec<Action> {
-        let dependents = self.dependents_of(uid);
-        if dependents.is_empty() {
-            return vec![Action::Edit(owner.target(uid), Edit::RemoveFinalizer(ORPHAN.to_owned()))];
-        }
-        let remove_reference = |dependent: &String| {
-            let target = self.nodes.get(dependent.as_str())?.target(dependent);
-            Some(Action::Edit(target, Edit::RemoveOwners(vec![uid.to_owned()])))
-        };
-        dependents.iter().filter_map(remove_reference).collect()
     }
 
     /// Decides whether a dependent is kept, loses some owner references or is deleted. `absent` has the UIDs of the
@@ -328,22 +342,33 @@ impl Controller for GarbageCollector {
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {
-        match event {
+        let affected = match event {
             Event::Changed(resource, Change::Reset(objects)) => self.reset(&resource, &objects),
             Event::Changed(resource, Change::Applied(object)) => self.put(&resource, &object),
             Event::Changed(_, Change::Deleted(object)) => self.remove(object.uid()),
-            Event::Resync => self.reconcile_all(),
-            Event::OwnersChecked { uid, absent } => {
+            Event::Watching(resources) => self.watch(resources),
+            Event::Resync => self.candidates(),
+            Event::OwnersChecked { dependent: Target { uid, .. }, absent } => {
                 let node = self.nodes.get(uid.as_str()).filter(|node| !node.deleted);
-                node.and_then(|node| self.decide(&uid, node, &absent)).into_iter().collect()
+                return node.and_then(|node| self.decide(&uid, node, &absent)).into_iter().collect();
             }
-            Event::Watching(resources) => {
-                self.watched = resources;
-                Vec::new()
-            }
-            Event::Emptied { .. } | Event::Silent { .. } | Event::Recount { .. } | Event::Read { .. } => {
-                Vec::new()
-            }
-        }
+            Event::Due(_) | Event::Emptied { .. } | Event::Silent { .. } | Event::Read { .. } => Vec::new(),
+        };
+        queue(affected.into_iter().map(|name| Key { name, ..Key::default() }))
+    }
+
+    /// A dependent that an orphaning owner has missed would be deleted, and it can be of any resource. Other decisions
+    /// rest only on the object and its owners, so that one resource that cannot be read does not hold them all.
+    fn inputs(&self, key: &Key) -> Option<Vec<GroupResource>> {
+        let node = self.nodes.get(key.name.as_str()).filter(|node| !node.orphans_dependents())?;
+        let owners = node.owners.iter().filter_map(|owner| self.nodes.get(owner.uid.as_str()));
+        let resources = BTreeSet::from_iter(owners.chain([node]).map(|node| &*node.resource));
+        Some(resources.into_iter().cloned().collect())
+    }
+
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let uid = key.name.as_str();
+        let Some(node) = self.nodes.get(uid).filter(|_| self.complete) else { return Vec::new() };
+        self.leave_owners(uid, node).into_iter().chain(self.release(uid, node)).collect()
     }
 }

@@ -1,12 +1,14 @@
 //! The in-process controllers. Each is a pure state machine, and one shell runs them all.
 //!
-//! A controller receives changes of stored objects and returns actions, without any I/O. The shell in `shell.rs`
-//! performs the actions and retries after failures. Actions may be repeated without harm: creating what exists,
-//! deleting what is gone, or losing a race is not a failure.
+//! A controller does no I/O. It caches the changes that it receives, and names the [`Key`]s that each one affects. The
+//! shell in `shell.rs` has it reconcile only those, and only once the store has confirmed that the cache is current.
+//! Actions may be repeated without harm: creating what exists, deleting what is gone, or losing a race is not a
+//! failure.
 //!
-//! There is no leader election, and a controller's view may be behind the store. The shell therefore checks the
-//! reason for each deletion against the store before it deletes.
+//! There is no leader election, and the store can change at any moment. The shell therefore also checks the reason for
+//! each deletion against the store before it deletes.
 
+mod address_repair;
 pub mod bootstrap_policy;
 mod cluster_defaults;
 pub mod custom_resources;
@@ -14,6 +16,7 @@ mod garbage;
 mod namespace_deletion;
 mod namespaces;
 mod node_lifecycle;
+mod perform;
 mod pod_binder;
 mod policy_status;
 mod resource_quota;
@@ -22,11 +25,14 @@ pub(crate) mod root_ca;
 mod selection;
 mod service_accounts;
 mod shell;
+mod timers;
 mod token_secrets;
+mod watches;
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -51,26 +57,23 @@ pub enum Event {
     /// Requests a reconciliation of all objects. It is sent periodically, and after a failure.
     Resync,
     /// An attempt to delete all objects of a namespace or of a CRD has ended ([`Action::EmptyNamespace`],
-    /// [`Action::EmptyResource`]), or the next attempt is due.
+    /// [`Action::EmptyResource`]).
     Emptied {
         /// The namespace, or the resource as `plural.group`.
         namespace: String,
         /// The objects that remain, and the errors.
         report: Report,
     },
-    /// The resources that are now watched. It is sent whenever one is added, before that resource's first change.
+    /// A timer of [`Action::Later`]: the wait that the controller has set for this key has ended.
+    Due(Key),
+    /// The resources that are now watched. It is sent whenever they change, before a new resource's first change.
     Watching(Vec<GroupResource>),
     /// The store was queried for the owners of an object, as [`Action::CheckOwners`] requested.
     OwnersChecked {
-        /// UID of the dependent.
-        uid: String,
+        /// The object whose owners were checked.
+        dependent: Target,
         /// UIDs of owners that do not exist.
         absent: Vec<String>,
-    },
-    /// A timer of [`Action::Later`]: the quota usage of a namespace is due to be counted again.
-    Recount {
-        /// The namespace whose usage is counted.
-        namespace: String,
     },
     /// The objects of a namespace were listed to count its quota usage, as [`Action::Read`] requested.
     Read {
@@ -90,6 +93,27 @@ pub enum Event {
     },
 }
 
+/// What a controller reconciles as one unit. It is usually the namespace and the name of an object.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Key {
+    namespace: String,
+    name: String,
+}
+
+impl Key {
+    fn new(namespace: &str, name: &str) -> Self {
+        Self { namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    fn named(name: &str) -> Self {
+        Self::new("", name)
+    }
+
+    fn of(object: &Value) -> Self {
+        Self::new(object.namespace(), object.name())
+    }
+}
+
 /// What remains of a namespace's or a CRD's objects after an attempt to delete them all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
@@ -106,6 +130,8 @@ pub struct Report {
 /// An operation that a controller requests, and that [`run`] performs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
+    /// Call [`Controller::reconcile`] once the cache is current.
+    Reconcile(Key),
     /// Create an object.
     Create(GroupResource, Value),
     /// Read an object, change it and write it back, retrying after a conflict.
@@ -138,10 +164,9 @@ pub enum Action {
     },
     /// Type-check a ValidatingAdmissionPolicy against the served schemas, and write its status.
     CheckTypes(Target, Value),
-    /// Call [`Controller::watches`] again, and start the watches that are new, because the controller now needs more
-    /// resources.
+    /// Call [`Controller::watches`] again, because the controller now needs other resources.
     Rewatch,
-    /// Send this event to the controller after a delay.
+    /// Send this event to the controller after a delay, in which the store has been within reach.
     Later(Duration, Box<Event>),
 }
 
@@ -330,14 +355,27 @@ pub trait Controller: Send + 'static {
     }
 
     /// Updates the controller's state with an event, and returns the actions to perform.
+    ///
+    /// The cache may be stale, so a write that depends on it belongs in [`Controller::reconcile`]. Only the result of
+    /// an action may continue with one.
     fn step(&mut self, event: Event) -> Vec<Action>;
+
+    /// Returns the actions that `key` needs according to the cache. They are performed in order.
+    fn reconcile(&self, _key: &Key) -> Vec<Action> {
+        Vec::new()
+    }
+
+    /// The resources whose caches must be current before `key` is reconciled. `None` means all that are watched.
+    fn inputs(&self, _key: &Key) -> Option<Vec<GroupResource>> {
+        None
+    }
 
     /// Which of kube-controller-manager's loops this is. `None` is a controller that always runs.
     fn optional(&self) -> Option<OptionalController> {
         None
     }
 
-    /// What must be true of the stored target of an edit or a deletion that [`Controller::step`] has just returned.
+    /// What must be true of the stored target of an edit or a deletion that the controller has just returned.
     /// Otherwise the action is dropped, and the watch delivers the change that made it obsolete.
     fn precondition(&self, _action: &Action) -> Option<Precondition> {
         None
@@ -381,6 +419,7 @@ pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
     let mut all: Vec<Box<dyn Controller>> = vec![
         Box::new(namespaces::SystemNamespaces::default()),
         Box::new(cluster_defaults::ClusterDefaults::new(settings.service_range)),
+        Box::new(address_repair::AddressRepair::default()),
         Box::new(policy),
         Box::new(role_aggregation::RoleAggregation::default()),
         Box::new(service_accounts::DefaultServiceAccounts::default()),
@@ -403,22 +442,44 @@ pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
 
 /// A controller's copy of the objects of one resource, by namespace and name. It is `None` until the first list.
 #[derive(Debug, Default)]
-struct Mirror(Option<std::collections::BTreeMap<(String, String), Value>>);
+struct Mirror(Option<BTreeMap<Key, Value>>);
 
 impl Mirror {
-    fn apply(&mut self, change: Change) {
-        let key = |object: &Value| (object.namespace().to_owned(), object.name().to_owned());
+    /// Applies a change, and returns the keys of the objects that it concerns. For a new list, those are all objects
+    /// before and after it.
+    fn apply(&mut self, change: Change) -> Vec<Key> {
         match change {
             Change::Reset(objects) => {
-                self.0 = Some(objects.into_iter().map(|object| (key(&object), object)).collect());
+                let objects =
+                    BTreeMap::from_iter(objects.into_iter().map(|object| (Key::of(&object), object)));
+                let gone = self.keys().filter(|key| !objects.contains_key(key));
+                let keys = objects.keys().cloned().chain(gone).collect();
+                self.0 = Some(objects);
+                keys
             }
             Change::Applied(object) => {
-                self.0.get_or_insert_default().insert(key(&object), *object);
+                let key = Key::of(&object);
+                self.0.get_or_insert_default().insert(key.clone(), *object);
+                vec![key]
             }
             Change::Deleted(object) => {
+                let key = Key::of(&object);
                 if let Some(objects) = &mut self.0 {
-                    objects.remove(&key(&object));
+                    objects.remove(&key);
                 }
+                vec![key]
+            }
+        }
+    }
+
+    /// Like [`Self::apply`], but caches only the objects that are `wanted`.
+    fn apply_if(&mut self, change: Change, wanted: impl Fn(&Value) -> bool) -> Vec<Key> {
+        match change {
+            Change::Reset(objects) => self.apply(Change::Reset(objects.into_iter().filter(wanted).collect())),
+            Change::Applied(object) if wanted(&object) => self.apply(Change::Applied(object)),
+            Change::Applied(object) | Change::Deleted(object) => {
+                let removed = self.0.as_mut().and_then(|objects| objects.remove_entry(&Key::of(&object)));
+                removed.map(|(key, _)| key).into_iter().collect()
             }
         }
     }
@@ -428,7 +489,7 @@ impl Mirror {
     }
 
     fn get(&self, namespace: &str, name: &str) -> Option<&Value> {
-        self.0.as_ref()?.get(&(namespace.to_owned(), name.to_owned()))
+        self.0.as_ref()?.get(&Key::new(namespace, name))
     }
 
     /// Returns a precondition that the target still has the `resourceVersion` of the controller's cached copy.
@@ -441,6 +502,20 @@ impl Mirror {
     fn iter(&self) -> impl Iterator<Item = &Value> + Clone {
         self.0.iter().flat_map(|objects| objects.values())
     }
+
+    fn keys(&self) -> impl Iterator<Item = Key> {
+        self.0.iter().flat_map(|objects| objects.keys().cloned())
+    }
+
+    fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Value> {
+        let from = self.0.iter().flat_map(|objects| objects.range(Key::new(namespace, "")..));
+        from.take_while(move |(key, _)| key.namespace == namespace).map(|(_, object)| object)
+    }
+}
+
+/// Returns the actions that request a reconciliation of each of `keys`.
+fn queue(keys: impl IntoIterator<Item = Key>) -> Vec<Action> {
+    keys.into_iter().map(Action::Reconcile).collect()
 }
 
 fn core(resource: &str) -> GroupResource {

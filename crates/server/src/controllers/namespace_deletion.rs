@@ -3,18 +3,20 @@
 //! | State of the namespace | Event | Actions |
 //! |---|---|---|
 //! | not deleted, or finalized | any | none |
-//! | deleted, not being emptied | change, resync | empty it, the first time after the delay |
+//! | deleted, not waiting | change, resync, end of a wait | empty it, the first time after the delay |
 //! | being emptied | report: something left or failed | conditions; empty it again after a while |
 //! | being emptied | report: nothing left | conditions; finalize |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Report, Target, core};
+use super::{
+    Action, Condition, Controller, Edit, Event, Key, Mirror, OptionalController, Report, Target, core, queue,
+};
 
 /// The type, reason and message of each condition of a terminating namespace while it reports no problem, in upstream's
 /// order.
@@ -37,15 +39,16 @@ const CLEAR_CONDITIONS: [(&str, &str, &str); 5] = [
 /// The controller that empties and finalizes deleted namespaces.
 #[derive(Default)]
 pub(super) struct NamespaceDeletion {
+    /// The namespaces that are deleted and not finalized.
     namespaces: Mirror,
-    /// The namespaces that are being emptied, or for which an attempt is scheduled.
-    in_progress: BTreeSet<String>,
+    /// The namespaces that wait for `delay`, or for their next attempt.
+    waiting: BTreeSet<Key>,
     /// How long a deleted namespace keeps its content, so that other servers learn of the deletion. An object that one
     /// of them created in a namespace that is already empty would outlive it, and reappear in the next namespace of
     /// that name.
     delay: Duration,
-    /// The UIDs of the deleted namespaces that have begun to wait for `delay`, so that each waits only once.
-    delayed: BTreeSet<String>,
+    /// The UID of each deleted namespace that has begun to wait for `delay`, so that it waits only once.
+    delayed: BTreeMap<Key, String>,
 }
 
 impl NamespaceDeletion {
@@ -53,54 +56,39 @@ impl NamespaceDeletion {
         Self { delay, ..Self::default() }
     }
 
-    /// Starts to empty every deleted namespace that is not in progress yet.
-    fn start(&mut self) -> Vec<Action> {
-        let due = Vec::from_iter(self.namespaces.iter().filter(|namespace| needs_emptying(namespace)));
-        let uids = BTreeSet::from_iter(due.iter().map(|namespace| namespace.uid()));
-        self.delayed.retain(|uid| uids.contains(uid.as_str()));
+    /// Starts the delay of a namespace that has just been deleted, and otherwise has it reconciled.
+    fn changed(&mut self, key: Key) -> Option<Action> {
+        let Some(namespace) = self.namespaces.get("", &key.name) else {
+            self.delayed.remove(&key);
+            return None;
+        };
+        let is_new =
+            self.delayed.insert(key.clone(), namespace.uid().to_owned()).as_deref() != Some(namespace.uid());
+        Some(if is_new && !self.delay.is_zero() {
+            self.wait(key, self.delay)
+        } else {
+            Action::Reconcile(key)
+        })
+    }
 
-        let mut actions = Vec::new();
-        for namespace in due {
-            let name = namespace.name().to_owned();
-            if !self.in_progress.insert(name.clone()) {
-                continue;
-            }
-            if !self.delay.is_zero() && self.delayed.insert(namespace.uid().to_owned()) {
-                let begin = Event::Emptied { namespace: name, report: Report::pending() };
-                actions.push(Action::Later(self.delay, Box::new(begin)));
-            } else {
-                actions.push(Action::EmptyNamespace(name));
-            }
-        }
-        actions
+    fn wait(&mut self, key: Key, delay: Duration) -> Action {
+        self.waiting.insert(key.clone());
+        Action::Later(delay, Box::new(Event::Due(key)))
     }
 
     /// Handles the result of emptying a namespace: writes its conditions, and finalizes it or schedules a retry.
     fn emptied(&mut self, name: &str, report: &Report) -> Vec<Action> {
-        let Some(namespace) = self.namespaces.get("", name).filter(|namespace| needs_emptying(namespace))
-        else {
-            self.in_progress.remove(name);
-            return Vec::new();
-        };
+        let Some(namespace) = self.namespaces.get("", name) else { return Vec::new() };
 
         let target = Target::of(&core("namespaces"), namespace);
         let mut actions = vec![Action::Edit(target.clone(), Edit::Conditions(conditions(report)))];
         if report.remaining.is_empty() && report.errors.is_empty() {
-            self.in_progress.remove(name);
             actions.push(Action::Edit(target, Edit::Finalize));
         } else {
             // As upstream, retry after half the estimate, because the remaining objects are usually gone sooner.
-            let again = Event::Emptied { namespace: name.to_owned(), report: Report::pending() };
-            actions.push(Action::Later(Duration::from_secs(report.estimate / 2 + 1), Box::new(again)));
+            actions.push(self.wait(Key::named(name), Duration::from_secs(report.estimate / 2 + 1)));
         }
         actions
-    }
-}
-
-impl Report {
-    /// The placeholder report of a timer's [`Event::Emptied`]. It means that another attempt is due.
-    pub(super) fn pending() -> Self {
-        Self { estimate: u64::MAX, ..Self::default() }
     }
 }
 
@@ -120,21 +108,19 @@ impl Controller for NamespaceDeletion {
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Changed(_, change) => {
-                self.namespaces.apply(change);
-                self.start()
+                let keys = self.namespaces.apply_if(change, needs_emptying);
+                keys.into_iter().filter_map(|key| self.changed(key)).collect()
             }
-            Event::Emptied { namespace, report } if report == Report::pending() => {
-                self.in_progress.remove(&namespace);
-                self.start()
-            }
+            Event::Due(key) => queue(self.waiting.take(&key)),
             Event::Emptied { namespace, report } => self.emptied(&namespace, &report),
-            Event::Resync
-            | Event::Watching(_)
-            | Event::OwnersChecked { .. }
-            | Event::Silent { .. }
-            | Event::Recount { .. }
-            | Event::Read { .. } => self.start(),
+            Event::Resync => queue(self.namespaces.keys()),
+            _ => Vec::new(),
         }
+    }
+
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let is_due = self.namespaces.get("", &key.name).is_some() && !self.waiting.contains(key);
+        is_due.then(|| Action::EmptyNamespace(key.name.clone())).into_iter().collect()
     }
 }
 

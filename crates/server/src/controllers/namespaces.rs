@@ -4,7 +4,7 @@ use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Event, Mirror, core};
+use super::{Action, Controller, Event, Key, Mirror, core, queue};
 
 /// The namespaces that every cluster has.
 pub const SYSTEM_NAMESPACES: [&str; 4] = ["kube-system", "kube-public", "kube-node-lease", "default"];
@@ -28,18 +28,16 @@ impl Controller for SystemNamespaces {
         if let Event::Changed(_, change) = event {
             self.namespaces.apply(change);
         }
-        if !self.namespaces.synced() {
+        queue(SYSTEM_NAMESPACES.map(Key::named))
+    }
+
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        if !self.namespaces.synced() || self.namespaces.get("", &key.name).is_some() {
             return Vec::new();
         }
-
-        let missing = SYSTEM_NAMESPACES.iter().filter(|name| self.namespaces.get("", name).is_none());
-        missing
-            .map(|name| {
-                let mut namespace = Value::object();
-                namespace.set_type("v1", "Namespace");
-                namespace.set_meta_str("name", name);
-                Action::Create(core("namespaces"), namespace)
-            })
-            .collect()
+        let mut namespace = Value::object();
+        namespace.set_type("v1", "Namespace");
+        namespace.set_meta_str("name", &key.name);
+        vec![Action::Create(core("namespaces"), namespace)]
     }
 }

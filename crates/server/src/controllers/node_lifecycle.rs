@@ -1,7 +1,8 @@
 //! Marks the nodes whose heartbeats have stopped: their conditions, their taints, and the conditions of their pods.
 //!
 //! A heartbeat is a renewal of the node's Lease, or a new `lastHeartbeatTime` in its Ready condition. The node's clock
-//! does not matter: a node is silent when this server has seen no change for the grace period.
+//! does not matter: a node is silent when this server has seen no change for the grace period, and has had the
+//! store within reach for all of it.
 //!
 //! | Event | Result |
 //! |---|---|
@@ -14,15 +15,16 @@
 //! This loop adds no `NoExecute` taint. kube-controller-manager evicts the pods of a node that has one, and its
 //! safeguards against a mass eviction apply only to the taints that it adds itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coffer_auth::ports::{Change, GroupResource, ServedResource};
+use coffer_auth::ports::{Change, GroupResource, Interest, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{
-    Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Precondition, Target, core,
+    Action, Condition, Controller, Edit, Event, Key, Mirror, OptionalController, Precondition, Target, core,
+    queue,
 };
 
 /// How long a node may send no heartbeat before its conditions become Unknown: upstream's default since 1.32.
@@ -45,10 +47,15 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 #[derive(Default)]
 pub(super) struct NodeLifecycle {
     nodes: Mirror,
+    /// The pods that would have to be marked if their node were silent.
     pods: Mirror,
+    /// The keys of `pods`, by the name of their node.
+    pods_by_node: BTreeMap<String, BTreeSet<Key>>,
     leases: Mirror,
     /// The last heartbeat of each node, by the node's name.
     heartbeats: BTreeMap<String, Heartbeat>,
+    /// The number of heartbeats so far.
+    count: u64,
 }
 
 /// The last heartbeat of a node.
@@ -82,126 +89,124 @@ impl Controller for NodeLifecycle {
         Some(mirror.unchanged(target))
     }
 
-    fn step(&mut self, event: Event) -> Vec<Action> {
-        match event {
-            Event::Changed(resource, change) if resource == leases() => {
-                let Some(change) = only_node_leases(change) else { return Vec::new() };
-                let touched = touched(&change);
-                self.leases.apply(change);
-                self.reconcile(touched)
-            }
-            Event::Changed(resource, change) if resource == core("nodes") => {
-                let touched = touched(&change);
-                self.nodes.apply(change);
-                self.reconcile(touched)
-            }
-            Event::Changed(_, change) => {
-                let touched = match &change {
-                    Change::Reset(_) => None,
-                    Change::Applied(pod) | Change::Deleted(pod) => {
-                        Some(pod.str_at(&["spec", "nodeName"]).to_owned())
-                    }
-                };
-                self.pods.apply(change);
-                self.reconcile(touched)
-            }
-            Event::Silent { node, count } => {
-                if let Some(heartbeat) =
-                    self.heartbeats.get_mut(&node).filter(|heartbeat| heartbeat.count == count)
-                {
-                    heartbeat.silent = true;
-                }
-                self.reconcile(Some(node))
-            }
-            Event::Resync => self.reconcile(None),
-            Event::Emptied { .. }
-            | Event::Watching(_)
-            | Event::OwnersChecked { .. }
-            | Event::Recount { .. }
-            | Event::Read { .. } => Vec::new(),
+    fn interest(&self, resource: &GroupResource) -> Interest {
+        if *resource == leases() {
+            Interest::Field("metadata.namespace", LEASE_NAMESPACE)
+        } else {
+            Interest::Whole
         }
     }
-}
 
-impl NodeLifecycle {
-    /// Reconciles the node named `only`, or all nodes: tracks heartbeats, keeps the readiness taints up to date, and
-    /// updates the conditions of a silent node (one whose heartbeats have stopped) and of its pods.
-    fn reconcile(&mut self, only: Option<String>) -> Vec<Action> {
+    fn step(&mut self, event: Event) -> Vec<Action> {
+        let is_list = matches!(event, Event::Changed(_, Change::Reset(_)) | Event::Resync);
+        let mut nodes = match event {
+            Event::Changed(resource, change) if resource == leases() => {
+                self.leases.apply(change).iter().map(|lease| Key::named(&lease.name)).collect()
+            }
+            Event::Changed(resource, change) if resource == core("nodes") => self.nodes.apply(change),
+            Event::Changed(_, change) => self.pod_changed(change),
+            Event::Silent { node, count } => {
+                let heartbeat = self.heartbeats.get_mut(&node).filter(|heartbeat| heartbeat.count == count);
+                return queue(heartbeat.map(|heartbeat| heartbeat.silent = true).map(|()| Key::named(&node)));
+            }
+            _ => Vec::new(),
+        };
         if !self.nodes.synced() || !self.leases.synced() || !self.pods.synced() {
             return Vec::new();
         }
-        let nodes = &self.nodes;
-        self.heartbeats.retain(|name, _| nodes.get("", name).is_some());
+        if is_list {
+            self.heartbeats.retain(|name, _| self.nodes.get("", name).is_some());
+            nodes = self.nodes.keys().collect();
+        }
 
+        let mut actions = Vec::from_iter(nodes.iter().filter_map(|node| self.track_heartbeat(&node.name)));
+        actions.extend(queue(nodes));
+        actions
+    }
+
+    /// Keeps the readiness taints of a node up to date. If its heartbeats have stopped, it also updates its conditions
+    /// and those of its pods.
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let Some((node, heartbeat)) = self.nodes.get("", &key.name).zip(self.heartbeats.get(&key.name))
+        else {
+            return Vec::new();
+        };
+
+        let target = Target::of(&core("nodes"), node);
+        let unknown = if heartbeat.silent { unknown_conditions(node) } else { Vec::new() };
+        if !unknown.is_empty() {
+            // Taints and pods follow once this is stored, because the node may have reported meanwhile.
+            return vec![Action::Edit(target, Edit::Conditions(unknown))];
+        }
+
+        // A node that has not posted a status yet gets no taint.
+        let Some(ready) = condition(node, "Ready") else { return Vec::new() };
         let mut actions = Vec::new();
-        for node in self.nodes.iter().filter(|node| only.as_deref().is_none_or(|name| node.name() == name)) {
-            // Any change of `fingerprint` is a new heartbeat. It starts a timer, after which the node counts as silent.
-            // `count` numbers the heartbeats, so that the timers of earlier ones are ignored.
-            let lease = self.leases.get(LEASE_NAMESPACE, node.name());
-            let renewal = lease.map(|lease| lease.str_at(&["spec", "renewTime"])).unwrap_or_default();
-            let ready = condition(node, "Ready");
-            let heartbeat_time = ready.map(|ready| ready.str_at(&["lastHeartbeatTime"])).unwrap_or_default();
-            let fingerprint = [node.uid(), renewal, heartbeat_time].map(str::to_owned);
-            let heartbeat = self.heartbeats.entry(node.name().to_owned()).or_insert_with(|| Heartbeat {
-                fingerprint: Default::default(),
-                count: 0,
-                silent: false,
-            });
-            if heartbeat.fingerprint != fingerprint {
-                *heartbeat = Heartbeat { fingerprint, count: heartbeat.count + 1, silent: false };
-                let grace = if ready.is_some() { GRACE } else { STARTUP_GRACE };
-                let silent = Event::Silent { node: node.name().to_owned(), count: heartbeat.count };
-                actions.push(Action::Later(grace, Box::new(silent)));
-            }
+        let taint = taint_key(ready.str_at(&["status"]));
+        if taints(node) != wanted_taints(node, taint) {
+            actions.push(Action::Edit(target, Edit::NodeTaints(taint)));
+        }
 
-            // Set the conditions of a silent node to Unknown, unless they are already.
-            let target = Target::of(&core("nodes"), node);
-            let unknown = if heartbeat.silent { unknown_conditions(node) } else { Vec::new() };
-            if !unknown.is_empty() {
-                actions.push(Action::Edit(target, Edit::Conditions(unknown)));
-                // Taints and pods follow once this is stored, because the node may have reported meanwhile.
-                continue;
-            }
-
-            // Make the taints match the Ready condition. A node that has not posted a status yet gets no taint.
-            let Some(ready) = ready else { continue };
-            let ready = ready.str_at(&["status"]);
-            let key = taint_key(ready);
-            if taints(node) != wanted_taints(node, key) {
-                actions.push(Action::Edit(target, Edit::NodeTaints(key)));
-            }
-
-            // Mark the pods of a silent node as not ready. A node with heartbeats reports on its pods itself, even
-            // while it is not ready.
-            if heartbeat.silent {
-                let pods = self.pods.iter().filter(|pod| pod.str_at(&["spec", "nodeName"]) == node.name());
-                actions.extend(pods.filter_map(mark_pod));
-            }
+        // A node with heartbeats reports on its pods itself, even while it is not ready.
+        if heartbeat.silent {
+            let pods = self.pods_by_node.get(&key.name).into_iter().flatten();
+            actions.extend(pods.filter_map(|pod| mark_pod(self.pods.get(&pod.namespace, &pod.name)?)));
         }
         actions
     }
 }
 
+impl NodeLifecycle {
+    /// Caches a change of the pods. Returns the node of a pod that may have to be marked.
+    fn pod_changed(&mut self, change: Change) -> Vec<Key> {
+        let node_of = |pod: &Value| pod.str_at(&["spec", "nodeName"]).to_owned();
+        match &change {
+            Change::Reset(_) => self.pods_by_node.clear(),
+            Change::Applied(pod) | Change::Deleted(pod) => {
+                if let Some(node) = self.pods.get(pod.namespace(), pod.name()).map(node_of)
+                    && let Some(pods) = self.pods_by_node.get_mut(&node)
+                    && pods.remove(&Key::of(pod))
+                    && pods.is_empty()
+                {
+                    self.pods_by_node.remove(&node);
+                }
+            }
+        }
+
+        let mut nodes = Vec::new();
+        for key in self.pods.apply_if(change, |pod| mark_pod(pod).is_some()) {
+            if let Some(node) = self.pods.get(&key.namespace, &key.name).map(node_of) {
+                nodes.push(Key::named(&node));
+                self.pods_by_node.entry(node).or_default().insert(key);
+            }
+        }
+        nodes
+    }
+
+    /// If the node `name` has sent a new heartbeat, returns the timer after which it counts as silent.
+    fn track_heartbeat(&mut self, name: &str) -> Option<Action> {
+        let Some(node) = self.nodes.get("", name) else {
+            self.heartbeats.remove(name);
+            return None;
+        };
+        let lease = self.leases.get(LEASE_NAMESPACE, name);
+        let renewal = lease.map(|lease| lease.str_at(&["spec", "renewTime"])).unwrap_or_default();
+        let ready = condition(node, "Ready");
+        let heartbeat_time = ready.map(|ready| ready.str_at(&["lastHeartbeatTime"])).unwrap_or_default();
+        let fingerprint = [node.uid(), renewal, heartbeat_time].map(str::to_owned);
+        if self.heartbeats.get(name).is_some_and(|last| last.fingerprint == fingerprint) {
+            return None;
+        }
+
+        self.count += 1;
+        self.heartbeats.insert(name.to_owned(), Heartbeat { fingerprint, count: self.count, silent: false });
+        let grace = if ready.is_some() { GRACE } else { STARTUP_GRACE };
+        Some(Action::Later(grace, Box::new(Event::Silent { node: name.to_owned(), count: self.count })))
+    }
+}
+
 fn leases() -> GroupResource {
     GroupResource::new("coordination.k8s.io", "leases")
-}
-
-/// Restricts a change to the Leases of nodes, so that no others are cached.
-fn only_node_leases(change: Change) -> Option<Change> {
-    let ours = |lease: &Value| lease.namespace() == LEASE_NAMESPACE;
-    match change {
-        Change::Reset(leases) => Some(Change::Reset(leases.into_iter().filter(ours).collect())),
-        Change::Applied(lease) => ours(&lease).then_some(Change::Applied(lease)),
-        Change::Deleted(lease) => ours(&lease).then_some(Change::Deleted(lease)),
-    }
-}
-
-/// Returns the name of the object that changed, or `None` for a new list.
-fn touched(change: &Change) -> Option<String> {
-    match change {
-        Change::Reset(_) => None,
-        Change::Applied(object) | Change::Deleted(object) => Some(object.name().to_owned()),
-    }
 }
 
 fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {

@@ -7,14 +7,16 @@ use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Event, Mirror, core};
+use super::{Action, Controller, Event, Key, Mirror, core, queue};
 
 const SCHEDULER: &str = "default-scheduler";
 
 /// The controller that binds each waiting pod to the first schedulable node.
 #[derive(Default)]
 pub(super) struct PodBinder {
+    /// The schedulable nodes.
     nodes: Mirror,
+    /// The pods that wait for a node.
     pods: Mirror,
 }
 
@@ -28,23 +30,28 @@ impl Controller for PodBinder {
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {
-        if let Event::Changed(resource, change) = event {
-            match resource.resource.as_str() {
-                "nodes" => self.nodes.apply(change),
-                _ => self.pods.apply(change),
+        match event {
+            Event::Changed(resource, change) if resource.resource == "nodes" => {
+                let chosen = self.nodes.keys().next();
+                self.nodes.apply_if(change, is_schedulable);
+                if chosen == self.nodes.keys().next() { Vec::new() } else { queue(self.pods.keys()) }
             }
+            Event::Changed(_, change) => queue(self.pods.apply_if(change, is_waiting)),
+            Event::Resync => queue(self.pods.keys()),
+            _ => Vec::new(),
         }
+    }
 
-        let Some(node) = self.nodes.iter().find(|node| is_schedulable(node)) else { return Vec::new() };
-        let waiting = self.pods.iter().filter(|pod| is_waiting(pod));
-        waiting
-            .map(|pod| Action::Bind {
-                namespace: pod.namespace().to_owned(),
-                pod: pod.name().to_owned(),
-                uid: pod.uid().to_owned(),
-                node: node.name().to_owned(),
-            })
-            .collect()
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let Some((pod, node)) = self.pods.get(&key.namespace, &key.name).zip(self.nodes.iter().next()) else {
+            return Vec::new();
+        };
+        vec![Action::Bind {
+            namespace: pod.namespace().to_owned(),
+            pod: pod.name().to_owned(),
+            uid: pod.uid().to_owned(),
+            node: node.name().to_owned(),
+        }]
     }
 }
 

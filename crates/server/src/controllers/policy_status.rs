@@ -1,9 +1,9 @@
 //! Requests a type check of each new generation of a ValidatingAdmissionPolicy.
 
-use coffer_auth::ports::{Change, GroupResource, ServedResource};
+use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 
-use super::{Action, Controller, Event, Mirror, OptionalController, Target};
+use super::{Action, Controller, Event, Key, Mirror, OptionalController, Target, queue};
 
 /// The controller that type-checks each new generation of a ValidatingAdmissionPolicy, for its `status.typeChecking`.
 #[derive(Default)]
@@ -35,23 +35,16 @@ impl Controller for PolicyStatus {
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {
-        let check = |policy: &Value| Action::CheckTypes(Target::of(&policies(), policy), policy.clone());
         match event {
-            Event::Changed(_, Change::Applied(policy)) if is_behind(&policy) => {
-                let action = check(&policy);
-                self.unchecked.apply(Change::Applied(policy));
-                vec![action]
-            }
-            Event::Changed(_, Change::Applied(policy) | Change::Deleted(policy)) => {
-                self.unchecked.apply(Change::Deleted(policy));
-                Vec::new()
-            }
-            Event::Changed(_, Change::Reset(all)) => {
-                self.unchecked.apply(Change::Reset(all.into_iter().filter(is_behind).collect()));
-                self.step(Event::Resync)
-            }
-            _ => self.unchecked.iter().map(check).collect(),
+            Event::Changed(_, change) => queue(self.unchecked.apply_if(change, is_behind)),
+            Event::Resync => queue(self.unchecked.keys()),
+            _ => Vec::new(),
         }
+    }
+
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let check = |policy: &Value| Action::CheckTypes(Target::of(&policies(), policy), policy.clone());
+        self.unchecked.get("", &key.name).map(check).into_iter().collect()
     }
 }
 
@@ -68,6 +61,9 @@ pub(super) fn checked(mut policy: Value, warnings: Vec<Value>) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use coffer_auth::ports::Change;
+
+    use super::super::tests::act;
     use super::*;
 
     #[test]
@@ -90,7 +86,7 @@ mod tests {
         .into_iter()
         .enumerate()
         {
-            assert_eq!(controller.step(event).len(), checks, "step {step}");
+            assert_eq!(act(&mut controller, event).len(), checks, "step {step}");
         }
     }
 }

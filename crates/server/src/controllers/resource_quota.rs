@@ -24,7 +24,7 @@ use coffer_types::codec::quantity::Fixed as Quantity;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
-use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
+use super::{Action, Controller, Edit, Event, Key, Mirror, OptionalController, Target, core, queue};
 
 /// How long deletions in a namespace are batched before its quota usage is counted again.
 const DELETION_DELAY: Duration = Duration::from_millis(250);
@@ -55,24 +55,23 @@ fn quotas() -> GroupResource {
 }
 
 impl ResourceQuotas {
-    fn of(&self, namespace: &str) -> impl Iterator<Item = &Value> {
-        self.quotas.iter().filter(move |quota| quota.namespace() == namespace)
+    fn of<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Value> {
+        self.quotas.in_namespace(namespace)
     }
 
-    /// Returns the action that reads the resources which a namespace's quotas limit, or `None` if it has no quota.
-    fn read(&self, namespace: &str) -> Option<Action> {
+    /// Returns the resources which a namespace's quotas limit, or `None` if it has no quota.
+    fn limited(&self, namespace: &str) -> Option<Vec<GroupResource>> {
         let limited: Vec<Amounts> = self.of(namespace).map(hard).collect();
         let is_limited = |resource: &&GroupResource| {
             let counted = Counted::of(&resource.group, &resource.resource);
             limited.iter().any(|hard| !counted.matching(hard.keys()).is_empty())
         };
-        let resources = self.counted.iter().filter(is_limited).cloned().collect();
-        (!limited.is_empty()).then(|| Action::Read { namespace: namespace.to_owned(), resources })
+        (!limited.is_empty()).then(|| self.counted.iter().filter(is_limited).cloned().collect())
     }
 
     fn read_all(&self) -> Vec<Action> {
         let namespaces: BTreeSet<&str> = self.quotas.iter().map(|quota| quota.namespace()).collect();
-        namespaces.into_iter().filter_map(|namespace| self.read(namespace)).collect()
+        queue(namespaces.into_iter().map(Key::named))
     }
 
     /// Schedules a recount of a namespace, unless it has no quota or a recount is already due at least as soon.
@@ -83,7 +82,7 @@ impl ResourceQuotas {
             return None;
         }
         self.pending.insert(namespace.to_owned(), soon);
-        let recount = Event::Recount { namespace: namespace.to_owned() };
+        let recount = Event::Due(Key::named(namespace));
         Some(Action::Later(if soon { DELETION_DELAY } else { CHANGE_DELAY }, Box::new(recount)))
     }
 
@@ -130,7 +129,7 @@ impl ResourceQuotas {
                 let stale = quota.at(&["spec", "hard"]) != quota.at(&["status", "hard"])
                     || quota.at(&["status", "used"]).is_none();
                 if stale || was_overwritten {
-                    actions.extend(self.read(quota.namespace()));
+                    actions.push(Action::Reconcile(Key::named(quota.namespace())));
                 }
             }
         }
@@ -142,12 +141,9 @@ impl ResourceQuotas {
     fn was_read(&mut self, namespace: &str, objects: &Objects, now: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut written = Vec::new();
-        let unconfirmed_before = std::mem::take(&mut self.unconfirmed);
-        let mut unconfirmed: BTreeMap<_, _> = unconfirmed_before
-            .iter()
-            .filter(|((of, _), _)| of != namespace)
-            .map(|(key, one)| (key.clone(), one.clone()))
-            .collect();
+        let range = (namespace.to_owned(), String::new())..(format!("{namespace}\0"), String::new());
+        let unconfirmed_before = BTreeMap::from_iter(self.unconfirmed.extract_if(range, |_, _| true));
+        let mut unconfirmed = BTreeMap::new();
 
         for quota in self.of(namespace).filter(|quota| quota.deletion_timestamp().is_none()) {
             let Some(counted) = count(quota, objects, now) else { continue };
@@ -161,8 +157,8 @@ impl ResourceQuotas {
         }
 
         self.written.extend(written);
-        let needs_second_read = unconfirmed.keys().any(|(of, _)| of == namespace);
-        self.unconfirmed = unconfirmed;
+        let needs_second_read = !unconfirmed.is_empty();
+        self.unconfirmed.extend(unconfirmed);
         if needs_second_read {
             actions.extend(self.schedule_recount(namespace, true));
         }
@@ -260,14 +256,21 @@ impl Controller for ResourceQuotas {
                 self.counted = watched;
                 self.read_all()
             }
-            Event::Recount { namespace } => {
-                let planned = self.pending.remove(&namespace).is_some();
-                if planned { self.read(&namespace).into_iter().collect() } else { Vec::new() }
-            }
+            Event::Due(key) => queue(self.pending.remove(&key.name).map(|_| key)),
             Event::Read { namespace, objects, now } => self.was_read(&namespace, &objects, now),
             Event::Resync => self.read_all(),
             Event::Emptied { .. } | Event::OwnersChecked { .. } | Event::Silent { .. } => Vec::new(),
         }
+    }
+
+    fn inputs(&self, key: &Key) -> Option<Vec<GroupResource>> {
+        Some(self.limited(&key.name).into_iter().flatten().chain([quotas()]).collect())
+    }
+
+    /// Counts the usage of the namespace that `key` names.
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let read = |resources| Action::Read { namespace: key.name.clone(), resources };
+        self.limited(&key.name).map(read).into_iter().collect()
     }
 }
 
@@ -337,15 +340,15 @@ mod tests {
                 (deleted("secrets", &secret), vec![]),
                 // A deletion in a namespace without quotas is ignored.
                 (deleted("secrets", &object("b/s", &[])), vec![]),
-                (Event::Recount { namespace: "a".to_owned() }, vec!["read a: pods,secrets"]),
-                (Event::Recount { namespace: "a".to_owned() }, vec![]),
+                (Event::Due(Key::named("a")), vec!["read a: pods,secrets"]),
+                (Event::Due(Key::named("a")), vec![]),
                 // Lower usage is written only after two reads in a row agree.
                 (read(&[("pods", vec![]), ("secrets", vec![secret.clone()])]), vec!["later 0"]),
-                (Event::Recount { namespace: "a".to_owned() }, vec!["read a: pods,secrets"]),
+                (Event::Due(Key::named("a")), vec!["read a: pods,secrets"]),
                 (read(&[("pods", vec![]), ("secrets", two.clone())]), vec!["later 0"]),
-                (Event::Recount { namespace: "a".to_owned() }, vec!["read a: pods,secrets"]),
+                (Event::Due(Key::named("a")), vec!["read a: pods,secrets"]),
                 (read(&[("pods", vec![]), ("secrets", vec![secret.clone()])]), vec!["later 0"]),
-                (Event::Recount { namespace: "a".to_owned() }, vec!["read a: pods,secrets"]),
+                (Event::Due(Key::named("a")), vec!["read a: pods,secrets"]),
                 (
                     read(&[("pods", vec![]), ("secrets", vec![secret.clone()])]),
                     vec![

@@ -1,6 +1,6 @@
 //! Fills the rules of aggregated ClusterRoles from the roles that they select.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_auth::authz::bootstrap::{GROUP, aggregate};
 use coffer_auth::ports::{Change, GroupResource, ServedResource};
@@ -9,13 +9,15 @@ use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Map, Value};
 
-use super::{Action, Controller, Edit, Event, OptionalController, Target};
+use super::{Action, Controller, Edit, Event, Key, OptionalController, Target, queue};
 
 /// The controller that fills the rules of aggregated ClusterRoles from the roles that they select.
 #[derive(Default)]
 pub(super) struct RoleAggregation {
     /// Every ClusterRole, by name.
     roles: BTreeMap<String, Role>,
+    /// The names of the roles that have an aggregation rule.
+    aggregated: BTreeSet<String>,
 }
 
 /// A cached ClusterRole. It is kept as JSON, because few roles take part in an aggregation and decoded rules are much
@@ -36,17 +38,45 @@ fn entry(role: &Value) -> (String, Role) {
     (role.name().to_owned(), Role { labels: role.labels().clone(), selectors, json: json.into() })
 }
 
+impl Role {
+    fn selects(&self, other: &Self) -> bool {
+        self.selectors.iter().flatten().any(|selector| selector.matches(&other.labels))
+    }
+
+    fn decode(&self) -> Option<Value> {
+        Some(json::decode_untyped(&self.json).ok()?.object)
+    }
+}
+
 impl RoleAggregation {
-    /// Decodes the aggregated roles and the roles that they select. Returns `None` if any fails, because a partial
-    /// set would drop rules.
-    fn participants(&self) -> Option<Vec<Value>> {
-        let selectors: Vec<_> =
-            self.roles.values().flat_map(|role| role.selectors.iter().flatten()).collect();
-        let takes_part = |role: &&Role| {
-            role.selectors.is_some() || selectors.iter().any(|selector| selector.matches(&role.labels))
-        };
-        let decode = |role: &Role| Some(json::decode_untyped(&role.json).ok()?.object);
-        self.roles.values().filter(takes_part).map(decode).collect()
+    /// Replaces or removes a role. Returns the aggregated roles that this concerns: itself, and those that select its
+    /// old or its new state.
+    fn replace(&mut self, name: String, new: Option<Role>) -> Vec<Action> {
+        let old = self.roles.remove(&name);
+        self.aggregated.remove(&name);
+        let selects_it =
+            |aggregated: &&String| old.iter().chain(&new).any(|role| self.roles[*aggregated].selects(role));
+        let mut keys = Vec::from_iter(self.aggregated.iter().filter(selects_it).map(|name| Key::named(name)));
+
+        if let Some(role) = new {
+            if role.selectors.is_some() {
+                keys.push(Key::named(&name));
+                self.aggregated.insert(name.clone());
+            }
+            self.roles.insert(name, role);
+        }
+        queue(keys)
+    }
+
+    /// Returns the edit that completes the rules of a role. There is none if a role that it selects cannot be decoded,
+    /// because a partial set would drop rules.
+    fn complete(&self, name: &str) -> Option<Action> {
+        let role = self.roles.get(name)?;
+        let parts = self.roles.values().filter(|other| role.selects(other));
+        let parts: Vec<Value> = parts.map(Role::decode).collect::<Option<_>>()?;
+        let role = role.decode()?;
+        let rules = aggregate(&role, parts.iter())?;
+        Some(Action::Edit(Target::of(&cluster_roles(), &role), Edit::Set("rules", Value::from(rules))))
     }
 }
 
@@ -69,18 +99,23 @@ impl Controller for RoleAggregation {
 
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
-            Event::Changed(_, Change::Reset(roles)) => self.roles = roles.iter().map(entry).collect(),
-            Event::Changed(_, Change::Applied(role)) => self.roles.extend([entry(&role)]),
-            Event::Changed(_, Change::Deleted(role)) => drop(self.roles.remove(role.name())),
+            Event::Changed(_, Change::Applied(role)) => {
+                let (name, role) = entry(&role);
+                return self.replace(name, Some(role));
+            }
+            Event::Changed(_, Change::Deleted(role)) => return self.replace(role.name().to_owned(), None),
+            Event::Changed(_, Change::Reset(roles)) => {
+                self.roles = roles.iter().map(entry).collect();
+                let aggregated = self.roles.iter().filter(|(_, role)| role.selectors.is_some());
+                self.aggregated = aggregated.map(|(name, _)| name.clone()).collect();
+            }
             _ => {}
         }
+        queue(self.aggregated.iter().map(|name| Key::named(name)))
+    }
 
-        let roles = self.participants().unwrap_or_default();
-        let complete = |role: &Value| {
-            let rules = aggregate(role, roles.iter())?;
-            Some(Action::Edit(Target::of(&cluster_roles(), role), Edit::Set("rules", Value::from(rules))))
-        };
-        roles.iter().filter_map(complete).collect()
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        self.complete(&key.name).into_iter().collect()
     }
 }
 
@@ -88,6 +123,7 @@ impl Controller for RoleAggregation {
 mod tests {
     use coffer_types::codec::yaml;
 
+    use super::super::tests::act;
     use super::*;
 
     fn object(text: &str) -> Value {
@@ -112,7 +148,7 @@ mod tests {
             (Change::Applied(Box::new(part("b", "other"))), "[{verbs: [a]}]"),
             (Change::Deleted(Box::new(part("a", "all"))), "[]"),
         ] {
-            let actions = controller.step(Event::Changed(cluster_roles(), change));
+            let actions = act(&mut controller, Event::Changed(cluster_roles(), change));
             let [Action::Edit(target, Edit::Set("rules", rules))] = &actions[..] else {
                 panic!("{expected}")
             };

@@ -7,8 +7,8 @@ use coffer_auth::ports::{Change, GroupResource, Interest, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::service_accounts::live;
-use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
+use super::service_accounts::is_live;
+use super::{Action, Controller, Edit, Event, Key, Mirror, OptionalController, Target, core, queue};
 
 pub(super) const NAME: &str = "kube-root-ca.crt";
 const KEY: &str = "ca.crt";
@@ -95,7 +95,7 @@ impl RootCa {
     }
 
     /// Returns the action that creates or repairs the ConfigMap of a namespace, or `None` if it is up to date.
-    fn reconcile(&self, namespace: &str) -> Option<Action> {
+    fn publish(&self, namespace: &str) -> Option<Action> {
         let Some(existing) = self.maps.get(namespace, NAME) else {
             let mut map = Value::object();
             map.set_type("v1", "ConfigMap");
@@ -136,31 +136,29 @@ impl Controller for RootCa {
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {
-        if let Event::Changed(resource, change) = event {
-            if resource.resource == "namespaces" {
-                self.namespaces.apply(change);
-            } else {
-                let Some(change) = only_root_ca_maps(change) else { return Vec::new() };
-                if self.ca.apply(&change) {
-                    self.data = Value::from([(KEY, self.ca.pem())]);
-                }
-                self.maps.apply(change);
+        match event {
+            Event::Changed(resource, change) if resource.resource == "namespaces" => {
+                queue(self.namespaces.apply(change))
             }
+            Event::Changed(_, change) => {
+                let concerns_all = self.ca.apply(&change) || matches!(change, Change::Reset(_));
+                let changed = self.maps.apply_if(change, |map| map.name() == NAME);
+                if concerns_all {
+                    self.data = Value::from([(KEY, self.ca.pem())]);
+                    return queue(self.namespaces.keys());
+                }
+                queue(changed.iter().map(|map| Key::named(&map.namespace)))
+            }
+            Event::Resync => queue(self.namespaces.keys()),
+            _ => Vec::new(),
         }
-        if !self.namespaces.synced() || !self.maps.synced() {
+    }
+
+    /// Reconciles the namespace that `key` names.
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        if !self.maps.synced() || !is_live(&self.namespaces, &key.name) {
             return Vec::new();
         }
-        live(&self.namespaces).filter_map(|namespace| self.reconcile(namespace)).collect()
-    }
-}
-
-/// Restricts a change to the ConfigMaps named `kube-root-ca.crt`, so that no others are cached.
-fn only_root_ca_maps(change: Change) -> Option<Change> {
-    match change {
-        Change::Reset(objects) => {
-            Some(Change::Reset(objects.into_iter().filter(|object| object.name() == NAME).collect()))
-        }
-        Change::Applied(object) => (object.name() == NAME).then_some(Change::Applied(object)),
-        Change::Deleted(object) => (object.name() == NAME).then_some(Change::Deleted(object)),
+        self.publish(&key.name).into_iter().collect()
     }
 }

@@ -1,10 +1,10 @@
 //! Gives every active namespace a ServiceAccount named `default`.
 
-use coffer_auth::ports::{GroupResource, ServedResource};
+use coffer_auth::ports::{Change, GroupResource, Interest, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Event, Mirror, OptionalController, core};
+use super::{Action, Controller, Event, Key, Mirror, OptionalController, core, queue};
 
 const NAME: &str = "default";
 
@@ -28,34 +28,45 @@ impl Controller for DefaultServiceAccounts {
         Some(OptionalController::ServiceAccount)
     }
 
+    fn interest(&self, resource: &GroupResource) -> Interest {
+        if *resource == core("namespaces") { Interest::Whole } else { Interest::Field("metadata.name", NAME) }
+    }
+
     fn step(&mut self, event: Event) -> Vec<Action> {
-        if let Event::Changed(resource, change) = event {
-            match resource.resource.as_str() {
-                "namespaces" => self.namespaces.apply(change),
-                _ => self.accounts.apply(change),
+        match event {
+            Event::Changed(resource, change) if resource.resource == "namespaces" => {
+                queue(self.namespaces.apply(change))
             }
+            Event::Changed(_, change @ Change::Reset(_)) => {
+                self.accounts.apply(change);
+                queue(self.namespaces.keys())
+            }
+            Event::Changed(_, change) => {
+                queue(self.accounts.apply(change).iter().map(|key| Key::named(&key.namespace)))
+            }
+            Event::Resync => queue(self.namespaces.keys()),
+            _ => Vec::new(),
         }
-        if !self.namespaces.synced() || !self.accounts.synced() {
+    }
+
+    /// Reconciles the namespace that `key` names.
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let namespace = &key.name;
+        let is_missing = self.accounts.synced() && self.accounts.get(namespace, NAME).is_none();
+        if !is_missing || !is_live(&self.namespaces, namespace) {
             return Vec::new();
         }
-
-        let missing = live(&self.namespaces).filter(|namespace| self.accounts.get(namespace, NAME).is_none());
-        missing
-            .map(|namespace| {
-                let mut account = Value::object();
-                account.set_type("v1", "ServiceAccount");
-                account.set_meta_str("name", NAME);
-                account.set_meta_str("namespace", namespace);
-                Action::Create(core("serviceaccounts"), account)
-            })
-            .collect()
+        let mut account = Value::object();
+        account.set_type("v1", "ServiceAccount");
+        account.set_meta_str("name", NAME);
+        account.set_meta_str("namespace", namespace);
+        vec![Action::Create(core("serviceaccounts"), account)]
     }
 }
 
-/// Returns the names of the namespaces that are active and not being deleted.
-pub(super) fn live(namespaces: &Mirror) -> impl Iterator<Item = &str> {
-    let live = |namespace: &&Value| {
+/// Whether the namespace `name` is active and not being deleted.
+pub(super) fn is_live(namespaces: &Mirror, name: &str) -> bool {
+    namespaces.get("", name).is_some_and(|namespace| {
         namespace.deletion_timestamp().is_none() && namespace.str_at(&["status", "phase"]) == "Active"
-    };
-    namespaces.iter().filter(live).map(|namespace| namespace.name())
+    })
 }

@@ -1,26 +1,25 @@
-//! Runs a controller: watches its resources, performs its actions, and retries after failures.
+//! Runs a controller: passes it its events, has it reconcile what they affect, and retries after failures.
+//!
+//! A key is reconciled only on a cache that has every change which the store had when the key was queued. That includes
+//! the controller's own earlier writes, so no action is repeated because its result has not arrived yet.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coffer_admission::policies::type_checking;
 use coffer_auth::authz::rbac::PolicyKind;
 use coffer_auth::authz::{NodeAuthorizer, Rbac};
-use coffer_auth::ports::{Change, Deletion, GroupResource, Interest, Objects, ServedResource};
-use coffer_types::meta::{Meta as _, split_api_version};
+use coffer_auth::ports::{GroupResource, Interest, Objects, ServedResource, Watched};
 use coffer_types::time::{Clock, backoff};
-use coffer_types::{Status, Value};
-use futures::future::BoxFuture;
-use futures::stream::{BoxStream, FuturesUnordered, SelectAll};
+use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 
-use super::{
-    Action, Controller, Edit, Event, Owner, Precondition, Report, Target, core, custom_resources,
-    policy_status,
-};
+use super::perform::{Outcome, perform};
+use super::timers::{PROBE_INTERVAL, Timers};
+use super::watches::{Inputs, MAX_BATCH, Watches};
+use super::{Action, Controller, Event, Key, core};
 
 /// The interval of the periodic resync, which also picks up newly served resources, as in upstream's garbage
 /// collector.
@@ -28,175 +27,199 @@ const RESYNC: Duration = Duration::from_secs(30);
 /// The delay of the resync after a failure. It doubles with each failure in a row.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
-/// How often an edit or a deletion is attempted on a freshly read object while it meets conflicts.
-const EDIT_ATTEMPTS: usize = 8;
-/// How many objects a controller creates concurrently.
-const MAX_BATCH: usize = 32;
-/// The estimated seconds until the objects of a deleted namespace or CRD are gone, if they have finalizers or their
-/// deletion failed. It sets the delay before a namespace is emptied again.
-const FINALIZER_ESTIMATE: u64 = 15;
 
-/// A controller's deletion that fails with a server error after this long counts as timed out, and the resource's other
-/// deletions are postponed. It is the shortest timeout that a webhook can have.
+/// A controller's deletion that fails with a server error after this long counts as timed out, and the other keys of
+/// its queue are postponed. It is the shortest timeout that a webhook can have.
 const TIMED_OUT: Duration = Duration::from_secs(1);
 
-/// An item of one watch: a change, or the end of the watch.
-enum WatchItem {
-    Changed(GroupResource, Change),
-    Ended(GroupResource),
+/// What the shell does next.
+enum Work {
+    Event(Event),
+    /// Keys whose inputs are confirmed to be current.
+    Reconcile(Inputs, Vec<Key>),
 }
 
 /// Runs a controller until the future is dropped: watches its resources, passes it each change, timer and periodic
 /// resync, and performs the actions that it returns.
 pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) {
-    // `shell` performs the controller's actions, and keeps its timers and the state of its retries.
+    let mut resync = clock.sleep(RESYNC);
+    let mut probe = clock.sleep(PROBE_INTERVAL);
     let mut shell = Shell {
         controller,
         objects,
+        timers: Timers::new(Arc::clone(&clock)),
         clock,
-        timers: FuturesUnordered::new(),
+        watches: Watches::default(),
+        chosen_from: None,
         failures: 0,
         retry_planned: false,
-        rewatch: false,
     };
-    let mut watched: HashSet<GroupResource> = HashSet::new();
-    let mut inputs: SelectAll<BoxStream<'static, WatchItem>> = SelectAll::new();
-    let mut resync = shell.clock.sleep(RESYNC);
-    // The served resources from which the watches were chosen, or `None` if they must be chosen again.
-    let mut chosen_from: Option<Arc<[ServedResource]>> = None;
 
     loop {
-        // Start the missing watches whenever the served resources have changed.
-        let served = shell.objects.served();
-        if !chosen_from.as_ref().is_some_and(|chosen_from| Arc::ptr_eq(chosen_from, &served)) {
-            let wanted = shell.controller.watches(&served);
-            let added: Vec<GroupResource> =
-                wanted.into_iter().filter(|resource| watched.insert(resource.clone())).collect();
-            if !added.is_empty() {
-                inputs.extend(added.into_iter().map(|resource| {
-                    let interest = shell.controller.interest(&resource);
-                    watch(&*shell.objects, resource, interest)
-                }));
-                shell.handle_catching_panics(Event::Watching(watched.iter().cloned().collect())).await;
-            }
-            chosen_from = Some(served);
+        shell.choose_watches().await;
+        shell.watches.query();
+        if let Some((inputs, keys)) = shell.watches.take_confirmed() {
+            shell.handle_catching_panics(Work::Reconcile(inputs, keys)).await;
+            // A batch can run without waiting for anything.
+            tokio::task::yield_now().await;
+            continue;
         }
 
-        // Wait for the next event: a change from a watch, a timer or the periodic resync. A watch that has ended is
-        // started again by the next iteration.
         let event = tokio::select! {
-            Some(input) = inputs.next() => match input {
-                WatchItem::Changed(resource, change) => Event::Changed(resource, change),
-                WatchItem::Ended(resource) => {
-                    watched.remove(&resource);
-                    chosen_from = None;
-                    // All watches end at shutdown. Yield, so that this loop cannot keep the task from being
-                    // cancelled.
-                    tokio::task::yield_now().await;
+            Some((resource, item)) = shell.watches.items.next() => match item {
+                Watched::Changed(change) => Event::Changed(resource, change),
+                Watched::Current(query) => {
+                    shell.watches.confirm(&resource, query);
+                    shell.timers.note_reached();
                     continue;
                 }
             },
             Some(event) = shell.timers.next() => {
-                if event == Event::Resync {
-                    shell.retry_planned = false;
-                }
+                shell.retry_planned &= event != Event::Resync;
                 event
             }
             () = &mut resync => {
                 resync = shell.clock.sleep(RESYNC);
                 Event::Resync
             }
+            () = &mut probe => {
+                probe = shell.clock.sleep(PROBE_INTERVAL);
+                if !shell.timers.is_empty() {
+                    shell.watches.probe();
+                }
+                continue;
+            }
         };
-
-        shell.handle_catching_panics(event).await;
-        // The controller has requested other watches, which the next iteration starts.
-        if std::mem::take(&mut shell.rewatch) {
-            chosen_from = None;
-        }
+        shell.handle_catching_panics(Work::Event(event)).await;
     }
 }
 
-/// Runs one controller, which does no I/O itself: performs its actions, and keeps its timers and retries.
+/// Runs one controller, which does no I/O itself: performs its actions, and keeps its watches, timers and retries.
 struct Shell {
     controller: Box<dyn Controller>,
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    /// The events that are due after a delay.
-    timers: FuturesUnordered<BoxFuture<'static, Event>>,
+    watches: Watches,
+    /// The served resources from which the watches were chosen, or `None` if they must be chosen again.
+    chosen_from: Option<Arc<[ServedResource]>>,
+    timers: Timers,
     /// The number of failures in a row, which sets the backoff.
     failures: u32,
     /// Whether a retry is among the timers. A lasting failure would otherwise add one with each resync.
     retry_planned: bool,
-    /// Whether the controller wants to watch something else from now on.
-    rewatch: bool,
 }
 
 impl Shell {
-    /// Handles an event. If that panics, the event is lost and a resync is scheduled.
-    async fn handle_catching_panics(&mut self, event: Event) {
+    /// Starts and ends watches if the served resources or the controller's needs have changed.
+    async fn choose_watches(&mut self) {
+        let served = self.objects.served();
+        if self.chosen_from.as_ref().is_some_and(|chosen_from| Arc::ptr_eq(chosen_from, &served)) {
+            return;
+        }
+        let wanted = self.controller.watches(&served);
+        self.chosen_from = Some(served);
+        if self.watches.keep(&wanted, &*self.controller, &*self.objects) {
+            self.handle_catching_panics(Work::Event(Event::Watching(wanted))).await;
+        }
+    }
+
+    /// Does some work. If that panics, the work is lost and a resync is scheduled.
+    async fn handle_catching_panics(&mut self, work: Work) {
         let name = self.controller.name();
-        if AssertUnwindSafe(self.handle(event)).catch_unwind().await.is_err() {
+        if AssertUnwindSafe(self.handle(work)).catch_unwind().await.is_err() {
             tracing::error!(controller = name, "a controller panicked; it will resync");
             self.schedule_retry();
         }
     }
 
-    /// Passes an event to the controller and performs its actions, including those that follow from their results.
-    async fn handle(&mut self, event: Event) {
-        let name = self.controller.name();
-        let mut failed = false;
-        let mut actions: VecDeque<Action> = self.controller.step(event).into();
-        if actions.is_empty() {
-            return;
+    async fn handle(&mut self, work: Work) {
+        match work {
+            Work::Event(event) => {
+                let actions = self.controller.step(event);
+                let sequence = self.enqueue_keys(actions);
+                if !sequence.is_empty() {
+                    self.perform_all(vec![sequence]).await;
+                }
+            }
+            Work::Reconcile(inputs, keys) => {
+                // A change can have given a key other inputs since it was queued.
+                let (confirmed, moved): (Vec<_>, Vec<_>) =
+                    keys.into_iter().partition(|key| self.controller.inputs(key) == inputs);
+                moved.into_iter().for_each(|key| self.enqueue(key));
+
+                let sequences = confirmed.iter().map(|key| self.controller.reconcile(key).into()).collect();
+                let performed = self.perform_all(sequences).await;
+                if performed == Performed::All {
+                    self.failures = 0;
+                }
+                // A dead webhook would cost its timeout for each batch, while other queues wait. The retry brings the
+                // keys back.
+                if performed == Performed::DeletionTimedOut {
+                    self.watches.clear(&inputs);
+                }
+            }
         }
+    }
 
-        while let Some(first) = actions.pop_front() {
-            // If this is a deletion, note its resource and its start, to recognize a timeout below.
-            let deleted = deleted_resource(&first).cloned();
+    /// Queues the keys that `actions` request, and returns the other actions.
+    fn enqueue_keys(&mut self, actions: Vec<Action>) -> VecDeque<Action> {
+        let mut others = VecDeque::new();
+        for action in actions {
+            match action {
+                Action::Reconcile(key) => self.enqueue(key),
+                other => others.push_back(other),
+            }
+        }
+        others
+    }
+
+    /// Queues a key, unless it needs nothing. If the cache is stale, the missing change requests the key again.
+    fn enqueue(&mut self, key: Key) {
+        if !self.controller.reconcile(&key).is_empty() {
+            self.watches.enqueue(self.controller.inputs(&key), key);
+        }
+    }
+
+    /// Performs the sequences concurrently, and the actions of each in order, including those that follow from their
+    /// results. A failure schedules a retry.
+    async fn perform_all(&mut self, mut sequences: Vec<VecDeque<Action>>) -> Performed {
+        let mut performed = Performed::All;
+        while sequences.iter().any(|sequence| !sequence.is_empty()) {
             let started = self.clock.monotonic();
-
-            let mut batch = vec![first];
-            // Creations are independent, so they run concurrently and the store can sync them together.
-            while matches!(batch[0], Action::Create(..))
-                && batch.len() < MAX_BATCH
-                && let Some(next) = actions.pop_front_if(|next| matches!(next, Action::Create(..)))
-            {
-                batch.push(next);
+            let mut running = Vec::new();
+            for (index, sequence) in sequences.iter_mut().enumerate() {
+                for action in next_actions(sequence) {
+                    let is_deletion = matches!(action, Action::Delete(..));
+                    let precondition = self.controller.precondition(&action);
+                    let outcome = perform(&*self.objects, &*self.clock, action, precondition);
+                    running.push(outcome.map(move |outcome| (index, is_deletion, outcome)));
+                }
             }
 
-            // Perform the batch. The controller can give each action a condition that its target must still meet.
-            let performed = Vec::from_iter(batch.into_iter().map(|action| {
-                let precondition = self.controller.precondition(&action);
-                perform(&*self.objects, &*self.clock, action, precondition)
-            }));
-            for outcome in futures::future::join_all(performed).await {
-                // `Feedback` is an action's result, which can cause more actions. `Rewatch` requests other watches, and
-                // `Later` an event after a delay.
+            for (index, is_deletion, outcome) in join_all(running).await {
                 match outcome {
                     Ok(Outcome::Done) => {}
-                    Ok(Outcome::Feedback(event)) => actions.extend(self.controller.step(event)),
-                    Ok(Outcome::Rewatch) => self.rewatch = true,
-                    Ok(Outcome::Later(after, event)) => self.schedule(after, event),
+                    Ok(Outcome::Feedback(event)) => sequences[index].extend(self.controller.step(event)),
+                    Ok(Outcome::Reconcile(key)) => self.enqueue(key),
+                    Ok(Outcome::Rewatch) => self.chosen_from = None,
+                    Ok(Outcome::Later(delay, event)) => self.timers.start(delay, event),
                     Err(status) => {
                         let error = crate::cause::for_log(&status);
-                        tracing::warn!(controller = name, error, "an action failed and will be retried");
-                        failed = true;
-                        // After a deletion has timed out, drop the queued deletions of the same resource, so that other
-                        // resources do not wait for one timeout per object. The retry brings them back.
+                        let controller = self.controller.name();
+                        tracing::warn!(controller, error, "an action failed and will be retried");
+                        self.schedule_retry();
                         let timed_out = 500 <= status.code && started + TIMED_OUT <= self.clock.monotonic();
-                        if timed_out && deleted.is_some() {
-                            actions.retain(|action| deleted_resource(action) != deleted.as_ref());
-                        }
+                        let failure = if is_deletion && timed_out {
+                            Performed::DeletionTimedOut
+                        } else {
+                            Performed::Some
+                        };
+                        performed = performed.max(failure);
                     }
                 }
             }
         }
-
-        if failed {
-            self.schedule_retry();
-        } else {
-            self.failures = 0;
-        }
+        performed
     }
 
     /// Schedules a resync with exponential backoff, unless one is already scheduled.
@@ -204,23 +227,26 @@ impl Shell {
         if std::mem::replace(&mut self.retry_planned, true) {
             return;
         }
-        let after = backoff(FIRST_RETRY, LONGEST_RETRY, self.failures);
+        let delay = backoff(FIRST_RETRY, LONGEST_RETRY, self.failures);
         self.failures = self.failures.saturating_add(1);
-        self.schedule(after, Event::Resync);
-    }
-
-    fn schedule(&self, after: Duration, event: Event) {
-        let sleep = self.clock.sleep(after);
-        self.timers.push(Box::pin(async move {
-            sleep.await;
-            event
-        }));
+        self.timers.start(delay, Event::Resync);
     }
 }
 
-fn deleted_resource(action: &Action) -> Option<&GroupResource> {
-    let Action::Delete(target, _) = action else { return None };
-    Some(&target.resource)
+/// Which of some actions have succeeded, from the best case to the worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Performed {
+    All,
+    Some,
+    DeletionTimedOut,
+}
+
+/// Takes the first action of a sequence. Adjacent creations are independent, so they are taken together, and the store
+/// can sync them at once.
+fn next_actions(sequence: &mut VecDeque<Action>) -> Vec<Action> {
+    let creations =
+        sequence.iter().take(MAX_BATCH).take_while(|action| matches!(action, Action::Create(..))).count();
+    sequence.drain(..creations.max(1).min(sequence.len())).collect()
 }
 
 /// Feeds roles and bindings to the RBAC authorizer until the future is dropped. Sets `ready` once all four kinds have
@@ -249,287 +275,4 @@ pub async fn feed_node_graph(node: Arc<NodeAuthorizer>, objects: Arc<dyn Objects
     while let Some(change) = pods.next().await {
         node.apply(&change);
     }
-}
-
-fn watch(
-    objects: &dyn Objects,
-    resource: GroupResource,
-    interest: Interest,
-) -> BoxStream<'static, WatchItem> {
-    let ended = resource.clone();
-    let changes =
-        objects.watch(&resource, interest).map(move |change| WatchItem::Changed(resource.clone(), change));
-    changes.chain(futures::stream::once(async move { WatchItem::Ended(ended) })).boxed()
-}
-
-/// What remains to be done for a controller after one of its actions has succeeded.
-enum Outcome {
-    Done,
-    /// Pass this result back to the controller.
-    Feedback(Event),
-    Rewatch,
-    Later(Duration, Event),
-}
-
-/// Performs one action of a controller. An edit or a deletion is skipped if its stored target fails `precondition`. A
-/// result that the controller needs is returned as `Outcome::Feedback`.
-async fn perform(
-    objects: &dyn Objects,
-    clock: &dyn Clock,
-    action: Action,
-    precondition: Option<Precondition>,
-) -> Result<Outcome, Status> {
-    match action {
-        Action::Create(resource, object) => match objects.create(&resource, object).await {
-            Ok(_) => {}
-            Err(status) if status.reason == "AlreadyExists" => {}
-            Err(status) => return Err(status),
-        },
-        Action::Edit(target, edit) => apply_edit(objects, clock, &target, &edit, precondition).await?,
-        // Type-check the expressions of a ValidatingAdmissionPolicy, and write the warnings to its status.
-        Action::CheckTypes(target, policy) => {
-            let warnings = type_checking::warnings(&policy, objects);
-            let edit = Edit::ReplaceStatus(policy_status::checked(policy, warnings));
-            apply_edit(objects, clock, &target, &edit, precondition).await?;
-        }
-        Action::Delete(target, propagation) => {
-            delete(objects, &target, target.deletion(propagation), precondition).await?;
-        }
-        Action::Bind { namespace, pod, uid, node } => {
-            ignore_gone(
-                objects.update(&core("pods"), "binding", binding(&namespace, &pod, &uid, &node)).await,
-            )?;
-        }
-        // These two delete the objects of a deleted namespace or CRD, and report what remains.
-        Action::EmptyNamespace(namespace) => {
-            let report = empty_namespace(objects, &namespace).await;
-            return Ok(Outcome::Feedback(Event::Emptied { namespace, report }));
-        }
-        Action::EmptyResource(resource) => {
-            let mut report = Report::default();
-            empty_resource(objects, &resource, "", &mut report).await;
-            // For a CRD, the event's `namespace` carries the CRD's name.
-            let namespace = format!("{}.{}", resource.resource, resource.group);
-            return Ok(Outcome::Feedback(Event::Emptied { namespace, report }));
-        }
-        Action::CheckOwners(target, owners) => {
-            let absent = absent_owners(objects, &target.namespace, &owners).await?;
-            return Ok(Outcome::Feedback(Event::OwnersChecked { uid: target.uid, absent }));
-        }
-        Action::Read { namespace, resources } => {
-            let mut read = Vec::new();
-            for resource in resources {
-                let found = objects.cached(&resource, &namespace).await?;
-                read.push((resource, found));
-            }
-            return Ok(Outcome::Feedback(Event::Read { namespace, objects: read, now: clock.now() }));
-        }
-        // The caller keeps the watches and the timers.
-        Action::Rewatch => return Ok(Outcome::Rewatch),
-        Action::Later(after, event) => return Ok(Outcome::Later(after, *event)),
-    }
-    Ok(Outcome::Done)
-}
-
-/// Treats 404 and 409 as success of a controller's action. If anything is left to do, the watch delivers the change
-/// that caused them.
-fn ignore_gone<T>(result: Result<T, Status>) -> Result<(), Status> {
-    match result {
-        Ok(_) => Ok(()),
-        Err(status) if matches!(status.code, 404 | 409) => Ok(()),
-        Err(status) => Err(status),
-    }
-}
-
-fn binding(namespace: &str, pod: &str, uid: &str, node: &str) -> Value {
-    let mut binding = Value::object();
-    binding.set_type("v1", "Binding");
-    binding.set_meta_str("namespace", namespace);
-    binding.set_meta_str("name", pod);
-    binding.set_meta_str("uid", uid);
-    binding.set(&["target"], Value::from([("kind", "Node"), ("name", node)]));
-    binding
-}
-
-/// Reads the target, edits it and writes it back, retrying after a conflict. It does nothing if the target is gone,
-/// fails the precondition or would not change.
-async fn apply_edit(
-    objects: &dyn Objects,
-    clock: &dyn Clock,
-    target: &Target,
-    edit: &Edit,
-    precondition: Option<Precondition>,
-) -> Result<(), Status> {
-    let mut conflict = None;
-    for _ in 0..EDIT_ATTEMPTS {
-        let found = objects.get(&target.resource, &target.namespace, &target.name, true).await?;
-        let Some(object) = found.filter(|object| target.uid.is_empty() || object.uid() == target.uid) else {
-            return Ok(());
-        };
-        if precondition.as_ref().is_some_and(|holds| !holds(&object)) {
-            return Ok(());
-        }
-
-        let mut changed = object.clone();
-        edit.apply(&mut changed, clock.now());
-        if changed == object {
-            return Ok(());
-        }
-        match objects.update(&target.resource, edit.subresource(), changed).await {
-            Ok(_) => return Ok(()),
-            Err(status) if status.code == 404 => return Ok(()),
-            Err(status) if status.code == 409 => conflict = Some(status),
-            Err(status) => return Err(status),
-        }
-    }
-    conflict.map_or(Ok(()), Err)
-}
-
-/// Deletes the target. With a precondition, it deletes only the exact version of the object that has met it.
-async fn delete(
-    objects: &dyn Objects,
-    target: &Target,
-    mut deletion: Deletion,
-    precondition: Option<Precondition>,
-) -> Result<(), Status> {
-    let Target { resource, namespace, name, uid } = target;
-    for _ in 0..EDIT_ATTEMPTS {
-        if let Some(holds) = &precondition {
-            let stored = match objects.get(resource, namespace, name, true).await {
-                Ok(Some(stored)) if stored.uid() == uid && holds(&stored) => stored,
-                other => return ignore_gone(other),
-            };
-            deletion.resource_version = Some(stored.resource_version().to_owned());
-        }
-        match objects.delete(resource, namespace, name, &deletion).await {
-            Err(status) if status.code == 409 && precondition.is_some() => {}
-            outcome => return ignore_gone(outcome),
-        }
-    }
-    Ok(())
-}
-
-/// Lists the objects to delete with a deleted namespace or, if `namespace` is "", with the resource's deleted CRD.
-///
-/// Another controller may have finished that deletion, and a user may have used the name again. So the namespace
-/// or CRD is read after the list: if it is being deleted then, none of the listed objects belongs to a successor.
-async fn list_for_deletion(
-    objects: &dyn Objects,
-    resource: &GroupResource,
-    namespace: &str,
-) -> Result<Vec<Value>, Status> {
-    let found = objects.list(resource, namespace).await?;
-    if found.is_empty() {
-        return Ok(found);
-    }
-
-    let (parent, name) = match namespace {
-        "" => (custom_resources::definitions(), format!("{}.{}", resource.resource, resource.group)),
-        name => (core("namespaces"), name.to_owned()),
-    };
-    match objects.get(&parent, "", &name, true).await? {
-        Some(stored) if stored.deletion_timestamp().is_some() => Ok(found),
-        _ => Err(Status::conflict(&parent.group, &parent.resource, &name, "it is no longer being deleted")),
-    }
-}
-
-/// Deletes every object in a namespace: pods first, and the rest once no pod is left.
-async fn empty_namespace(objects: &dyn Objects, namespace: &str) -> Report {
-    let mut report = Report::default();
-    let mut served: Vec<ServedResource> =
-        objects.served().iter().filter(|resource| resource.namespaced).cloned().collect();
-    served.sort_by_key(|resource| resource.name != core("pods"));
-    for resource in served {
-        empty_resource(objects, &resource.name, namespace, &mut report).await;
-        if resource.name == core("pods") && report != Report::default() {
-            break;
-        }
-    }
-    report.remaining.sort();
-    report.finalizers.sort();
-    report
-}
-
-/// Deletes the objects of one resource in `namespace`, or in all namespaces for "", and adds what remains to
-/// `report`.
-async fn empty_resource(
-    objects: &dyn Objects,
-    resource: &GroupResource,
-    namespace: &str,
-    report: &mut Report,
-) {
-    let found = match list_for_deletion(objects, resource, namespace).await {
-        Ok(found) => found,
-        Err(status) => return report.errors.push(status.message),
-    };
-
-    let mut first_error = None;
-    for object in found.iter().filter(|object| object.deletion_timestamp().is_none()) {
-        let deletion =
-            Target::of(resource, object).deletion(Some(coffer_auth::ports::Propagation::Background));
-        let deleted = objects.delete(resource, object.namespace(), object.name(), &deletion).await;
-        let Err(status) = ignore_gone(deleted) else { continue };
-        first_error.get_or_insert(status.message);
-        report.estimate = report.estimate.max(FINALIZER_ESTIMATE);
-        // A dead webhook would cost its timeout for each object, while other namespaces wait.
-        if 500 <= status.code {
-            break;
-        }
-    }
-    report.errors.extend(first_error);
-
-    let left = if found.is_empty() { Ok(found) } else { objects.list(resource, namespace).await };
-    let left = match left {
-        Ok(left) => left,
-        Err(status) => return report.errors.push(status.message),
-    };
-    if left.is_empty() {
-        return;
-    }
-    add_remaining(report, resource, &left);
-}
-
-/// Adds the objects that are `left` of a resource to `report`, with their finalizers and grace periods.
-fn add_remaining(report: &mut Report, resource: &GroupResource, left: &[Value]) {
-    report.estimate = report.estimate.max(1);
-    for object in left {
-        let grace = object.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
-        report.estimate = report.estimate.max(grace.and_then(|grace| u64::try_from(grace).ok()).unwrap_or(0));
-        for finalizer in object.finalizers() {
-            report.estimate = report.estimate.max(FINALIZER_ESTIMATE);
-            match report.finalizers.iter_mut().find(|(name, _)| name == finalizer) {
-                Some((_, count)) => *count += 1,
-                None => report.finalizers.push((finalizer.to_owned(), 1)),
-            }
-        }
-    }
-    report.remaining.push((format!("{}.{}", resource.resource, resource.group), left.len()));
-}
-
-/// Returns the UIDs of the owners that do not exist. An owner of a kind that is not served counts as existing,
-/// because its CRD may return and nothing may be deleted on a guess.
-async fn absent_owners(
-    objects: &dyn Objects,
-    namespace: &str,
-    owners: &[Owner],
-) -> Result<Vec<String>, Status> {
-    let served = objects.served();
-    let mut absent = Vec::new();
-    for owner in owners {
-        let (group, _) = split_api_version(&owner.api_version);
-        let resource =
-            served.iter().find(|resource| resource.name.group == group && resource.kind == owner.kind);
-        let Some(resource) = resource else { continue };
-        // A cluster-scoped dependent cannot name the namespace of its owner.
-        if resource.namespaced && namespace.is_empty() {
-            continue;
-        }
-        let owner_namespace = if resource.namespaced { namespace } else { "" };
-        let found = objects.get(&resource.name, owner_namespace, &owner.name, true).await?;
-        // A reference without a UID matches any object of that name.
-        if found.is_none_or(|found| !owner.uid.is_empty() && found.uid() != owner.uid) {
-            absent.push(owner.uid.clone());
-        }
-    }
-    Ok(absent)
 }

@@ -1,13 +1,14 @@
 //! Tests each controller against a table of events, and the shell against objects in memory.
 
 mod definitions;
+mod freshness;
 mod safeguards;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use coffer_auth::ports::{Change, GroupResource, Objects as _, Propagation, ServedResource};
-use coffer_auth::testing::{MemoryObjects, TestClock};
+use coffer_auth::testing::MemoryObjects;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
@@ -92,6 +93,7 @@ fn show(actions: &[Action]) -> Vec<String> {
                 format!("read {namespace}: {}", names.join(","))
             }
             Action::CheckTypes(target, _) => format!("check types of {}", target.name),
+            Action::Reconcile(key) => format!("reconcile {}/{}", key.namespace, key.name),
             Action::Rewatch => "rewatch".to_owned(),
             Action::Later(after, _) => format!("later {}", after.as_secs()),
         })
@@ -109,11 +111,22 @@ fn status_text(object: &Value) -> String {
     format!("{} {}", member("hard"), member("used"))
 }
 
+/// Passes an event to the controller, and reconciles the keys that it requests, as the shell does on a current cache.
+pub(super) fn act(controller: &mut dyn Controller, event: Event) -> Vec<Action> {
+    let expand = |controller: &dyn Controller, action| match action {
+        Action::Reconcile(key) => controller.reconcile(&key),
+        other => vec![other],
+    };
+    let mut actions = controller.step(event);
+    actions.dedup();
+    actions.into_iter().flat_map(|action| expand(controller, action)).collect()
+}
+
 /// Passes the events to the controller in order, and checks that each causes the actions listed with it.
 pub(super) fn check(controller: &mut dyn Controller, steps: Vec<(Event, Vec<&str>)>) {
     for (index, (event, expected)) in steps.into_iter().enumerate() {
         let label = format!("{} step {index}: {event:?}", controller.name());
-        assert_eq!(show(&controller.step(event)), expected, "{label}");
+        assert_eq!(show(&act(controller, event)), expected, "{label}");
     }
 }
 
@@ -275,7 +288,7 @@ fn namespaces_are_emptied_and_then_finalized() {
             },
         }
     };
-    let again = || Event::Emptied { namespace: "a".to_owned(), report: Report::pending() };
+    let again = || Event::Due(Key::named("a"));
     let remain = format!(
         "namespaces /a: {DISCOVERY_SUCCEEDED} NamespaceDeletionContentFailure=False:ContentDeleted NamespaceContentRemaining=True:SomeResourcesRemain NamespaceFinalizersRemaining=True:SomeFinalizersRemain"
     );
@@ -292,9 +305,9 @@ fn namespaces_are_emptied_and_then_finalized() {
         vec![
             (reset("namespaces", &[namespace("a"), namespace("b")]), vec![]),
             (applied("namespaces", &terminating_namespace("a")), vec!["empty a"]),
+            (report(&[("secrets.", 2)], &[("x/y", 1)], &[], 15), vec![&remain, "later 8"]),
             (applied("namespaces", &terminating_namespace("a")), vec![]),
             (Event::Resync, vec![]),
-            (report(&[("secrets.", 2)], &[("x/y", 1)], &[], 15), vec![&remain, "later 8"]),
             (again(), vec!["empty a"]),
             (report(&[], &[], &["boom"], 0), vec![&failed, "later 1"]),
             (again(), vec!["empty a"]),
@@ -317,7 +330,7 @@ fn remaining_content_is_reported_with_upstreams_messages() {
         errors: vec!["b".to_owned(), "a".to_owned()],
         estimate: 1,
     };
-    let actions = controller.step(Event::Emptied { namespace: "a".to_owned(), report });
+    let actions = act(&mut controller, Event::Emptied { namespace: "a".to_owned(), report });
     let Action::Edit(_, Edit::Conditions(conditions)) = &actions[0] else { panic!("conditions first") };
     let messages: Vec<&str> = conditions.iter().map(|condition| condition.message.as_str()).collect();
     assert_eq!(
@@ -358,7 +371,9 @@ fn watching() -> Event {
 }
 
 fn checked(uid: &str, absent: &[&str]) -> Event {
-    Event::OwnersChecked { uid: uid.to_owned(), absent: absent.iter().map(|uid| (*uid).to_owned()).collect() }
+    let dependent =
+        Target::of(&core("secrets"), &object(&format!("a/{}", uid.trim_end_matches("-uid")), &[]));
+    Event::OwnersChecked { dependent, absent: absent.iter().map(|uid| (*uid).to_owned()).collect() }
 }
 
 #[test]
@@ -402,7 +417,7 @@ fn how_a_dependent_without_owners_is_deleted() {
         controller.step(watching());
         controller.step(reset("configmaps", &[object("a/o", &[])]));
         controller.step(reset("secrets", &[dependent("a/d", &owners, &finalizers, false)]));
-        let actions = controller.step(checked("d-uid", &absent));
+        let actions = act(&mut controller, checked("d-uid", &absent));
         assert_eq!(show(&actions), expected, "{owners:?} {finalizers:?} {absent:?}");
     }
 }
@@ -461,7 +476,7 @@ fn a_dependent_with_another_owner_only_loses_its_waiting_owner() {
             (reset("configmaps", &[going, object("a/p", &[])]), vec![]),
             (
                 reset("secrets", &[dependent("a/d", &["o-uid!", "p-uid"], &[], false)]),
-                vec!["secrets a/d: -owners o-uid", "secrets a/d: -owners o-uid"],
+                vec!["secrets a/d: -owners o-uid"],
             ),
             (
                 applied("secrets", &dependent("a/d", &["p-uid"], &[], false)),
@@ -549,7 +564,7 @@ fn a_filled_token_verifies_and_is_kept() {
     let mut controller = token_secrets::TokenSecrets::new(signing_key(), "PEM");
     controller.step(reset("serviceaccounts", &[object("a/sa", &[])]));
     let mut secret = token_secret("a/t", "sa", "", &[]);
-    let actions = controller.step(reset("secrets", std::slice::from_ref(&secret)));
+    let actions = act(&mut controller, reset("secrets", std::slice::from_ref(&secret)));
     let Action::Edit(_, edit) = &actions[0] else { panic!("an edit") };
     edit.apply(&mut secret, NOW.parse().expect("a time"));
 
@@ -621,10 +636,10 @@ fn served(resource: &str, kind: &str, namespaced: bool) -> ServedResource {
 
 /// Runs a controller on objects in memory for a little while.
 async fn run_for_a_while(controller: Box<dyn Controller>, objects: Arc<MemoryObjects>) {
-    let clock = TestClock::at(NOW);
+    let clock = Arc::new(coffer_sim::SimClock::new(NOW.parse().expect("a time")));
     let task = run(controller, objects, clock);
     let mut task = std::pin::pin!(task);
-    for _ in 0..30 {
+    for _ in 0..100 {
         tokio::select! {
             biased;
             () = &mut task => unreachable!("a controller runs for ever"),
@@ -705,13 +720,13 @@ async fn the_shell_asks_the_store_before_it_deletes() {
             fn step(&mut self, event: Event) -> Vec<Action> {
                 self.0.step(event)
             }
+            fn reconcile(&self, key: &Key) -> Vec<Action> {
+                self.0.reconcile(key)
+            }
         }
 
         run_for_a_while(Box::new(OnlySecrets(garbage::GarbageCollector::default())), objects.clone()).await;
-        let mut log = objects.log.lock().clone();
-        // The test's watch never delivers the deletion, so the collector may repeat it.
-        log.dedup();
-        assert_eq!(log, expected, "{owner:?} {kind}");
+        assert_eq!(*objects.log.lock(), expected, "{owner:?} {kind}");
     }
 }
 
@@ -811,12 +826,19 @@ fn every_controller_is_started() {
     };
     let names: Vec<&str> =
         all(&settings).expect("controllers").iter().map(|controller| controller.name()).collect();
-    assert_eq!(names.len(), 14);
+    assert_eq!(names.len(), 15);
     let mut required = all(&settings).expect("controllers");
     required.retain(|controller| Selection::parse(&[]).expect("a selection").runs(&**controller));
     assert_eq!(
         Vec::from_iter(required.iter().map(|controller| controller.name())),
-        ["system-namespaces", "cluster-defaults", "bootstrap-policy", "custom-resource-naming", "pod-binder"]
+        [
+            "system-namespaces",
+            "cluster-defaults",
+            "service-address-repair",
+            "bootstrap-policy",
+            "custom-resource-naming",
+            "pod-binder"
+        ]
     );
     let distinct: std::collections::BTreeSet<&&str> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());

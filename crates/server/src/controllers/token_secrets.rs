@@ -17,7 +17,10 @@ use coffer_types::{SecretBytes, Value};
 use serde_json::{Map, Value as Json};
 
 use super::root_ca::{self, ClusterCa};
-use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Owner, Precondition, Target, core};
+use super::{
+    Action, Controller, Edit, Event, Key, Mirror, OptionalController, Owner, Precondition, Target, core,
+    queue,
+};
 
 const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 const NAME_ANNOTATION: &str = "kubernetes.io/service-account.name";
@@ -78,7 +81,7 @@ impl TokenSecrets {
 
     /// Returns the action that a token Secret needs: querying the store if its ServiceAccount seems to be gone, or
     /// filling in its missing token, namespace or CA.
-    fn reconcile(&self, secret: &Value) -> Option<Action> {
+    fn action_for(&self, secret: &Value) -> Option<Action> {
         let target = Target::of(&core("secrets"), secret);
         let name = secret.annotation(NAME_ANNOTATION).unwrap_or_default();
         let uid = secret.annotation(UID_ANNOTATION).unwrap_or_default();
@@ -127,12 +130,10 @@ impl TokenSecrets {
         self.key.sign(&claims).ok().map(|token| SecretBytes::from(token.as_bytes().to_vec()))
     }
 
-    fn reconcile_all(&self) -> Vec<Action> {
-        if !self.accounts.synced() || !self.secrets.synced() {
-            return Vec::new();
-        }
-        let live = self.secrets.iter().filter(|secret| secret.deletion_timestamp().is_none());
-        live.filter_map(|secret| self.reconcile(secret)).collect()
+    /// Returns the keys of the token Secrets that name the account `key`.
+    fn secrets_of(&self, account: &Key) -> Vec<Key> {
+        let is_own = |secret: &&Value| secret.annotation(NAME_ANNOTATION).unwrap_or_default() == account.name;
+        self.secrets.in_namespace(&account.namespace).filter(is_own).map(Key::of).collect()
     }
 
     /// Returns the edit that removes a deleted Secret from its account's `secrets`, if it is listed there.
@@ -182,52 +183,38 @@ impl Controller for TokenSecrets {
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Changed(resource, change) if resource.resource == "serviceaccounts" => {
-                self.accounts.apply(change);
-                self.reconcile_all()
+                let is_list = matches!(change, Change::Reset(_));
+                let accounts = self.accounts.apply(change);
+                if is_list {
+                    return queue(self.secrets.keys());
+                }
+                queue(accounts.iter().flat_map(|account| self.secrets_of(account)))
             }
             Event::Changed(resource, change) if resource.resource == "configmaps" => {
                 if !self.ca_source.apply(&change) {
                     return Vec::new();
                 }
                 self.ca = self.ca_source.pem().to_owned().into();
-                self.reconcile_all()
+                queue(self.secrets.keys())
             }
-            Event::Changed(_, change) => self.secret_changed(change),
-            Event::Resync => self.reconcile_all(),
-            Event::OwnersChecked { uid, absent } if !absent.is_empty() => {
-                let gone = self.secrets.iter().filter(|secret| secret.uid() == uid);
-                gone.map(|secret| Action::Delete(Target::of(&core("secrets"), secret), None)).collect()
-            }
-            Event::OwnersChecked { .. }
-            | Event::Watching(_)
-            | Event::Emptied { .. }
-            | Event::Silent { .. }
-            | Event::Recount { .. }
-            | Event::Read { .. } => Vec::new(),
-        }
-    }
-}
-
-impl TokenSecrets {
-    fn secret_changed(&mut self, change: Change) -> Vec<Action> {
-        match change {
-            Change::Reset(mut secrets) => {
-                secrets.retain(is_token_secret);
-                self.secrets.apply(Change::Reset(secrets));
-                self.reconcile_all()
-            }
-            Change::Applied(secret) if is_token_secret(&secret) => {
-                let action = self.accounts.synced().then(|| self.reconcile(&secret)).flatten();
-                self.secrets.apply(Change::Applied(secret));
-                action.into_iter().collect()
-            }
-            Change::Deleted(secret) if is_token_secret(&secret) => {
+            Event::Changed(_, Change::Deleted(secret)) if is_token_secret(&secret) => {
                 let action = self.remove_reference(&secret);
                 self.secrets.apply(Change::Deleted(secret));
                 action.into_iter().collect()
             }
-            Change::Applied(_) | Change::Deleted(_) => Vec::new(),
+            Event::Changed(_, change) => queue(self.secrets.apply_if(change, is_token_secret)),
+            Event::Resync => queue(self.secrets.keys()),
+            Event::OwnersChecked { dependent, absent } if !absent.is_empty() => {
+                vec![Action::Delete(dependent, None)]
+            }
+            _ => Vec::new(),
         }
+    }
+
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        let secret = self.secrets.get(&key.namespace, &key.name);
+        let live = secret.filter(|secret| self.accounts.synced() && secret.deletion_timestamp().is_none());
+        live.and_then(|secret| self.action_for(secret)).into_iter().collect()
     }
 }
 

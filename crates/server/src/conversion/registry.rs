@@ -420,6 +420,10 @@ impl Registry for Converted {
         Ok(object)
     }
 
+    async fn catch_up(&self) -> Result<(), Status> {
+        self.0.stored.catch_up().await
+    }
+
     fn ready(&self) -> bool {
         self.0.stored.ready()
     }

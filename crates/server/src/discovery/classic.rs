@@ -30,9 +30,7 @@ pub(super) fn group(served: &Served, name: &str) -> Option<Vec<u8>> {
     if name.is_empty() {
         return None;
     }
-    let groups = served.groups();
-    let group = groups.iter().find(|group| group.name == name)?;
-    let body = group_body(group);
+    let body = group_body(&served.group(name)?);
     Some(line(format!(r#"{{"kind":"APIGroup","apiVersion":"v1",{}"#, &body[1..])))
 }
 

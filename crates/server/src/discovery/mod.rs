@@ -5,15 +5,18 @@ mod classic;
 pub(crate) mod document;
 pub(crate) mod version;
 
+use std::sync::Arc;
+
 use coffer_types::Status;
 use http::header::{CACHE_CONTROL, HeaderValue, VARY};
 use http::{Method, Response, StatusCode};
 
-use self::document::{etag, tagged};
+use self::document::{Document, tagged};
 use crate::body::Body;
 use crate::handlers::call::Call;
 use crate::health::{self, Endpoint};
 use crate::resources::Served;
+use crate::resources::memo::Source;
 use crate::state::Answer;
 use crate::{negotiate, openapi, respond, wire};
 
@@ -80,9 +83,9 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
             coffer_runtime::metrics::CONTENT_TYPE,
             call.server.metrics.render().await,
         )),
-        ["api"] | ["apis"] => groups(call, &served, parts[0] == "api"),
+        ["api"] | ["apis"] => groups(call, &served, parts[0] == "api").await,
         ["api", version] => match served.of_version("", version).next() {
-            Some(_) => routed(call, classic::resources(&served, "", version)),
+            Some(_) => routed(call, resources(&served, "", version).await?),
             None => Err(respond::no_such_resource()),
         },
         ["apis", group] => match classic::group(&served, group) {
@@ -91,7 +94,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         },
         ["apis", group, version] => {
             if served.of_version(group, version).next().is_some() {
-                routed(call, classic::resources(&served, group, version))
+                routed(call, resources(&served, group, version).await?)
             } else if classic::group(&served, group).is_some() && !served.is_custom_group(group) {
                 Err(respond::no_such_resource())
             } else {
@@ -102,6 +105,22 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         ["openapi", "v3", rest @ ..] => openapi::answer(call, &served, &rest.join("/")).await,
         _ => Ok(respond::page_not_found()),
     }
+}
+
+/// Returns the document `name`, which `build` generates only if its `source` has changed.
+async fn cached(
+    served: &Served,
+    source: Source,
+    name: &str,
+    build: impl FnOnce() -> Vec<u8>,
+) -> Result<Arc<Document>, Status> {
+    served.documents.get(source, name, async { Ok(build().into()) }).await
+}
+
+/// Returns the APIResourceList of a served version.
+async fn resources(served: &Served, group: &str, version: &str) -> Result<Vec<u8>, Status> {
+    let build = || classic::resources(served, group, version);
+    Ok(cached(served, Source::Group(group.to_owned()), version, build).await?.bytes.to_vec())
 }
 
 /// Whether a path is served, so that a wrong method gets 405 instead of 404.
@@ -132,12 +151,13 @@ fn document(call: &Call, bytes: Vec<u8>) -> Result<Response<Body>, Status> {
 }
 
 /// Serves `/api` if `core` is set and otherwise `/apis`, in the classic or aggregated form that the client requests.
-fn groups(call: &Call, served: &Served, core: bool) -> Result<Response<Body>, Status> {
+async fn groups(call: &Call, served: &Served, core: bool) -> Result<Response<Body>, Status> {
     match aggregated::requested_form(&call.headers) {
         aggregated::RequestedForm::Aggregated => {
-            let bytes = aggregated::document(served, core);
-            let etag = etag(&bytes);
-            let mut response = tagged(call, &etag, bytes, aggregated::CONTENT_TYPE);
+            let name = if core { "aggregated /api" } else { "aggregated /apis" };
+            let document = cached(served, Source::All, name, || aggregated::document(served, core)).await?;
+            let built = std::future::ready(Ok(Arc::clone(&document)));
+            let mut response = tagged(call, document.tag(), built, aggregated::CONTENT_TYPE).await?;
             response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
             response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public"));
             Ok(response)
@@ -146,7 +166,10 @@ fn groups(call: &Call, served: &Served, core: bool) -> Result<Response<Body>, St
             if core {
                 routed(call, classic::versions(&call.headers))
             } else {
-                document(call, classic::groups(served))
+                document(
+                    call,
+                    cached(served, Source::All, "/apis", || classic::groups(served)).await?.bytes.to_vec(),
+                )
             }
         }
     }

@@ -7,7 +7,7 @@ mod health;
 mod loader;
 mod metrics;
 mod reloader;
-mod transform_metrics;
+pub(crate) mod transform_metrics;
 
 use std::sync::Arc;
 

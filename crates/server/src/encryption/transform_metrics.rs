@@ -23,11 +23,7 @@ pub(super) struct TransformMetrics {
 impl TransformMetrics {
     pub(super) fn new(registry: &Registry) -> Self {
         Self {
-            operations: registry.counter(
-                "apiserver_storage_transformation_operations_total",
-                "Total number of transformations. Successful transformation will have a status 'OK' and a varied status string when the transformation fails. The status, resource, and transformation_type fields can be used for alerting purposes.",
-                &["resource", "transformation_type", "transformer_prefix", "status"],
-            ),
+            operations: operations(registry),
             durations: registry.histogram(
                 "apiserver_storage_transformation_duration_seconds",
                 "Latencies in seconds of value transformation operations.",
@@ -36,6 +32,15 @@ impl TransformMetrics {
             ),
         }
     }
+}
+
+/// Returns the counter of encryptions and decryptions, whose first label is the resource.
+pub(crate) fn operations(registry: &Registry) -> Arc<Family> {
+    registry.counter(
+                "apiserver_storage_transformation_operations_total",
+                "Total number of transformations. Successful transformation will have a status 'OK' and a varied status string when the transformation fails. The status, resource, and transformation_type fields can be used for alerting purposes.",
+                &["resource", "transformation_type", "transformer_prefix", "status"],
+            )
 }
 
 impl TransformObserver for TransformMetrics {

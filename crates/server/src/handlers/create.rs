@@ -27,6 +27,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
 
     let mut scope = Scope::of_call(call, resource, options);
     let decoded = resource.wire.decode(&body, media)?;
+    scope.inherits_labels = resource.info.is_job() && !resource.wire.has_labels(&body, media);
     let object = scope.check_strict_errors(decoded);
     let outcome = match object {
         Ok(object) => run(&mut scope, object).await,
@@ -77,8 +78,9 @@ async fn attempt_create(scope: &mut Scope<'_>, mut object: Value, generate: bool
 
     let claims = service_addresses::allocate(scope, &mut object, None).await?;
     let outcome = store(scope, object).await;
-    if outcome.is_err() {
-        claims.release(scope.server).await;
+    match outcome {
+        Ok(_) => claims.keep(scope.server).await,
+        Err(_) => claims.release(scope.server).await,
     }
     outcome
 }
@@ -92,7 +94,7 @@ async fn store(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Statu
     if scope.options.dry_run {
         return match registry.get(&scope.namespace, &name, ReadAt::Latest).await {
             Ok(_) => Err(Status::already_exists(&info.group, &info.plural, &name)),
-            Err(status) if status.code == 404 => Ok(Output::Value(object)),
+            Err(status) if status.code == 404 => scope.resource.wire.as_read(object).map(Output::Value),
             Err(status) => Err(status),
         };
     }
@@ -109,7 +111,13 @@ async fn store(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Statu
 /// too when they create an object.
 pub(super) async fn prepare(scope: &mut Scope<'_>, object: &mut Value) -> Result<(), Status> {
     let strategy = &*scope.resource.strategy;
+    let template_labels = |job: &Value| job.at(&["spec", "template", "metadata", "labels"]).cloned();
+    let shares_labels = scope.inherits_labels
+        && template_labels(object).is_some_and(|labels| object.at(&["metadata", "labels"]) == Some(&labels));
     strategy.prepare_create(object);
+    if shares_labels && let Some(labels) = template_labels(object) {
+        object.set(&["metadata", "labels"], labels);
+    }
     let now = coffer_types::time::rfc3339(scope.server.clock.now());
     strategy.stamp("", object, None, &Stamp { user: &scope.attributes.user, now: &now });
 

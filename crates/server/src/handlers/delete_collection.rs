@@ -1,9 +1,10 @@
-//! DELETE of a collection: deletes the objects that match the selectors, one by one.
+//! DELETE of a collection: deletes the objects that match the selectors.
 
 use std::sync::Arc;
 
 use coffer_store::registry::ListRequest;
 use coffer_types::Status;
+use futures::future::join_all;
 use http::Response;
 
 use super::answer::accept_list;
@@ -18,7 +19,13 @@ use crate::resources::Resource;
 /// The page size with which a collection is listed for its deletion, if the client sets no `limit`.
 const PAGE: usize = 10_000;
 
-/// Deletes the objects that match the request's selectors one by one, and responds with their list. With a `limit`, it
+/// The most objects that are deleted concurrently, so that the store can sync their deletions together.
+const MAX_CONCURRENT: usize = 64;
+/// One more object is deleted concurrently after each this many. A small collection is thus deleted one by one, and
+/// keeps every object after the first that fails, as upstream.
+const GROWTH_INTERVAL: usize = 16;
+
+/// Deletes the objects that match the request's selectors, and responds with their list. With a `limit`, it
 /// deletes only one page and returns the token for the next.
 pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = accept_list(call, &resource.info)?;
@@ -52,19 +59,25 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
             .await?;
 
         // Delete each object as a request of its own would. One that is gone already is no error.
-        for item in &page.items {
-            let write = WriteOptions { dry_run: deletion.dry_run, ..WriteOptions::default() };
-            let mut scope = Scope::of_call(call, resource, write);
-            scope.name.clone_from(&item.name);
-            scope.attributes.name.clone_from(&item.name);
-            scope.of_collection = true;
-            let outcome = delete::run(&mut scope, &deletion).await;
-            warnings.append(&mut scope.warnings);
-            match outcome {
-                Ok(_) => {}
-                Err(status) if status.code == 404 => {}
-                Err(status) => return Err(status),
+        let mut rest = page.items.as_slice();
+        while !rest.is_empty() {
+            let count = MAX_CONCURRENT.min(1 + (page.items.len() - rest.len()) / GROWTH_INTERVAL);
+            let (items, later) = rest.split_at(count.min(rest.len()));
+            rest = later;
+            let mut scopes = Vec::from_iter(items.iter().map(|item| {
+                let write = WriteOptions { dry_run: deletion.dry_run, ..WriteOptions::default() };
+                let mut scope = Scope::of_call(call, resource, write);
+                scope.name.clone_from(&item.name);
+                scope.attributes.name.clone_from(&item.name);
+                scope.of_collection = true;
+                scope
+            }));
+            let deletions = Vec::from_iter(scopes.iter_mut().map(|scope| delete::run(scope, &deletion)));
+            let mut failures = join_all(deletions).await.into_iter().filter_map(Result::err);
+            if let Some(status) = failures.find(|status| status.code != 404) {
+                return Err(status);
             }
+            warnings.extend(scopes.into_iter().flat_map(|scope| scope.warnings));
         }
 
         continue_token = std::mem::take(&mut page.continue_token);

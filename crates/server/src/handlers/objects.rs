@@ -6,14 +6,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_auth::ports::{
     Attributes, Change, Deletion, GroupResource, Interest, Objects, Propagation, ServedResource, Trail,
-    UserInfo,
+    UserInfo, Watched,
 };
 use coffer_lang::label_selector::LabelSelector;
 use coffer_store::registry::{Event, EventType, ListRequest, Predicate, ReadAt, Stored, WatchOptions};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
-use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::SetOnce;
 
 use crate::handlers::options::{DeleteOptions, WriteOptions};
@@ -121,6 +121,7 @@ pub(super) fn scope<'a>(
         trail: Trail::default(),
         deletion: None,
         of_collection: false,
+        inherits_labels: false,
         warnings: Vec::new(),
     }
 }
@@ -225,22 +226,21 @@ impl Objects for StoredObjects {
         delete::run(&mut scope, &options).await.map(drop)
     }
 
-    fn watch(&self, resource: &GroupResource, interest: Interest) -> BoxStream<'static, Change> {
+    fn watch_confirmed(
+        &self,
+        resource: &GroupResource,
+        interest: Interest,
+        queries: BoxStream<'static, u64>,
+    ) -> BoxStream<'static, Watched> {
         let state = RestartingWatch {
             server: Arc::clone(&self.server),
             resource: resource.clone(),
             interest,
             open: None,
+            queries,
+            query: None,
         };
-        stream::unfold(state, |mut state| async move {
-            match state.next().await {
-                Some(change) => Some((change, state)),
-                // At shutdown the stream stays pending. A watcher would take its end for a failure, and retry without
-                // a pause.
-                None => std::future::pending().await,
-            }
-        })
-        .boxed()
+        stream::unfold(state, |mut state| async move { Some((state.next().await?, state)) }).boxed()
     }
 
     fn served(&self) -> Arc<[ServedResource]> {
@@ -320,53 +320,112 @@ struct RestartingWatch {
     resource: GroupResource,
     interest: Interest,
     open: Option<(Arc<Resource>, coffer_store::registry::EventStream)>,
+    queries: BoxStream<'static, u64>,
+    /// The query that has no response yet.
+    query: Option<Query>,
+}
+
+/// The number of a query to a watch, in the stage that it has reached.
+#[derive(Clone, Copy)]
+enum Query {
+    /// The watch cache has yet to catch up with the store. It has failed to if `is_reported`.
+    Received { number: u64, is_reported: bool },
+    /// The missing changes are in the open watch, and the response follows them.
+    CaughtUp(u64),
 }
 
 impl RestartingWatch {
-    /// Returns the next change, which is a `Change::Reset` after each restart. Returns `None` at shutdown.
-    async fn next(&mut self) -> Option<Change> {
+    /// Returns the next change, which is a `Change::Reset` after each restart, or the response to a query. Returns
+    /// `None` once the queries have ended.
+    async fn next(&mut self) -> Option<Watched> {
         loop {
             // Before the server exists there is nothing to watch.
             let server = self.server.wait().await.clone();
             if server.stop.is_cancelled() {
-                return None;
+                // A watcher would take the end of the stream for a failure, and retry without a pause.
+                return std::future::pending().await;
+            }
+            while let Some(number) = self.queries.next().now_or_never() {
+                let is_reported = matches!(self.query, Some(Query::Received { is_reported: true, .. }));
+                self.query = Some(Query::Received { number: number?, is_reported });
             }
 
             let Some((resource, events)) = &mut self.open else {
-                if let Some(reset) = self.start(&server).await {
-                    return Some(reset);
-                }
-                tokio::select! {
-                    () = server.clock.sleep(RESTART_PAUSE) => {}
-                    () = server.stop.cancelled() => return None,
+                match self.start(&server).await {
+                    Ok(reset) => return Some(Watched::Changed(reset)),
+                    Err(status) => self.pause(&server, &status).await,
                 }
                 continue;
             };
-
             let retired = resource.retired.as_ref().unwrap_or(&server.stop);
-            let event = tokio::select! {
-                biased;
-                event = events.next() => event,
-                () = retired.cancelled() => None,
+
+            let event = match self.query {
+                Some(Query::Received { number, .. }) => {
+                    match catch_up(resource).await {
+                        Ok(()) => self.query = Some(Query::CaughtUp(number)),
+                        Err(_) if retired.is_cancelled() => self.open = None,
+                        Err(status) => self.pause(&server, &status).await,
+                    }
+                    continue;
+                }
+                // The cache's stream is pending only when it is empty. An event that a conversion webhook still works
+                // on can follow the response.
+                Some(Query::CaughtUp(number)) => match events.next().now_or_never() {
+                    Some(event) => event,
+                    None if retired.is_cancelled() => None,
+                    None => {
+                        self.query = None;
+                        return Some(Watched::Current(number));
+                    }
+                },
+                None => tokio::select! {
+                    biased;
+                    number = self.queries.next() => {
+                        self.query = Some(Query::Received { number: number?, is_reported: false });
+                        continue;
+                    }
+                    event = events.next() => event,
+                    () = retired.cancelled() => None,
+                },
             };
             match event {
                 Some(Ok(event)) => {
                     if let Some(change) = change(resource, self.interest, &event) {
-                        return Some(change);
+                        return Some(Watched::Changed(change));
                     }
                 }
-                Some(Err(_)) | None => self.open = None,
+                Some(Err(_)) | None => {
+                    self.open = None;
+                    if let Some(Query::CaughtUp(number)) = self.query {
+                        self.query = Some(Query::Received { number, is_reported: false });
+                    }
+                }
             }
         }
     }
 
-    /// Lists the objects and starts a watch from that revision. Returns the list, or `None` if either fails.
-    async fn start(&mut self, server: &Server) -> Option<Change> {
-        let resource = server.resources.preferred(&self.resource)?;
-        let registry = resource.registry().ok()?;
+    /// Waits before the next attempt. The first failure that holds a query is logged.
+    async fn pause(&mut self, server: &Server, failure: &Status) {
+        if let Some(Query::Received { is_reported, .. }) = &mut self.query
+            && server.resources.load().has_definitions
+            && failure.code != 404
+            && !std::mem::replace(is_reported, true)
+        {
+            let GroupResource { group, resource } = &self.resource;
+            let error = crate::cause::for_log(failure);
+            tracing::warn!(group, resource, error, "a controller waits until its cache is current");
+        }
+        server.stop.run_until_cancelled(server.clock.sleep(RESTART_PAUSE)).await;
+    }
+
+    /// Lists the objects and starts a watch from that revision. Returns the list.
+    async fn start(&mut self, server: &Server) -> Result<Change, Status> {
+        let resource =
+            server.resources.preferred(&self.resource).ok_or_else(crate::respond::no_such_resource)?;
+        let registry = resource.registry()?;
         let predicate: Arc<dyn Predicate> = Arc::new(self.interest);
         let wanted = ListRequest { predicate: Arc::clone(&predicate), ..everything("", ReadAt::Any) };
-        let page = registry.list(wanted).await.ok()?;
+        let page = registry.list(wanted).await?;
 
         let events = registry
             .watch(WatchOptions {
@@ -378,14 +437,17 @@ impl RestartingWatch {
                 timeout: None,
                 predicate,
             })
-            .await
-            .ok()?;
+            .await?;
 
         let objects =
             page.items.iter().filter_map(|stored| read(&resource, self.interest, stored).ok()).collect();
         self.open = Some((resource, events));
-        Some(Change::Reset(objects))
+        Ok(Change::Reset(objects))
     }
+}
+
+async fn catch_up(resource: &Resource) -> Result<(), Status> {
+    resource.registry()?.catch_up().await
 }
 
 fn read(resource: &Resource, interest: Interest, stored: &Stored) -> Result<Value, Status> {

@@ -144,6 +144,7 @@ impl Patch {
         if self.kind != Kind::Apply {
             return Err(Status::not_found(&info.group, &info.plural, &scope.name));
         }
+        scope.inherits_labels = info.is_job() && self.body.labels().is_empty();
         let mut new = applying::run(scope, None, &self.body, &self.strict).await?;
         if !new.uid().is_empty() {
             let why = format!(

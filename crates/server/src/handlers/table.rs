@@ -93,12 +93,14 @@ pub(super) fn of_event(
     Ok(table(first.then(|| columns(resource)), meta, rows, version, media))
 }
 
-/// Encodes the Table of a bookmark event: one row whose object has only a `resourceVersion`.
+/// Encodes the Table of a bookmark event: one row whose object has only a `resourceVersion`. Only the `first`
+/// event of a watch has the column definitions.
 pub(super) fn bookmark(
     resource: &Resource,
     event: &Event,
     version: MetaVersion,
     media: Media,
+    first: bool,
     now: Timestamp,
 ) -> Result<Vec<u8>, Status> {
     let mut object = Value::object();
@@ -110,7 +112,13 @@ pub(super) fn bookmark(
     let mut row = Value::object();
     row.set(&["cells"], resource.printer.cells(&Value::object(), now));
     row.set(&["object"], object);
-    Ok(table(None, meta_of(&event.revision.to_string()), vec![row], version, media))
+    Ok(table(
+        first.then(|| columns(resource)),
+        meta_of(&event.revision.to_string()),
+        vec![row],
+        version,
+        media,
+    ))
 }
 
 fn meta_of(version: &str) -> Value {

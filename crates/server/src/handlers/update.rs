@@ -141,12 +141,12 @@ async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result
     let ObjectUpdater { created, released_object, claims, replaced, .. } = updater;
 
     // For a Service, free the cluster IPs that a failed write has claimed, or those that a successful one has replaced.
-    match (&result, replaced) {
-        (Err(_), _) => claims.release(scope.server).await,
-        (Ok(_), Some(replaced)) if !dry_run => {
-            service_addresses::release(scope.server, &replaced.0, Some(&replaced.1)).await;
-        }
-        _ => {}
+    match &result {
+        Ok(_) => claims.keep(scope.server).await,
+        Err(_) => claims.release(scope.server).await,
+    }
+    if let Some(replaced) = replaced.filter(|_| result.is_ok() && !dry_run) {
+        service_addresses::release(scope.server, &replaced.0, Some(&replaced.1)).await;
     }
 
     // `RELEASED` is no failure: the updater has aborted the write because the object must be removed.
@@ -236,7 +236,8 @@ impl ObjectUpdater<'_, '_> {
             Err(status) if status.code == 404 && create => Current { object: None, revision: 0 },
             Err(status) => return Err(status),
         };
-        self.update(current).await.map(Output::Value)
+        let object = self.update(current).await?;
+        self.scope.resource.wire.as_read(object).map(Output::Value)
     }
 
     /// Builds, admits and validates the object for an update that finds none. The user also needs the verb `create`.

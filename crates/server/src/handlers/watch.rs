@@ -86,7 +86,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
         clock: Arc::clone(clock),
     };
     let frames =
-        EventFrames { stream, encoder, closed: false, _gauge: call.server.metrics.watcher(&resource.info) };
+        EventFrames { stream, encoder, closed: false, _gauge: call.server.metrics.watcher(resource) };
     // The watch ends at its timeout or at shutdown. That of a custom resource also ends when its CRD is removed or gets
     // a new spec.
     let retired = resource.retired.as_ref().unwrap_or(&call.server.stop);
@@ -193,9 +193,14 @@ impl Encoder {
     fn bookmark(&self, event: &Event) -> Result<Vec<u8>, Status> {
         let info = &self.resource.info;
         match self.accepted.shape {
-            Shape::Table(version) => {
-                table::bookmark(&self.resource, event, version, self.accepted.media, self.clock.now())
-            }
+            Shape::Table(version) => table::bookmark(
+                &self.resource,
+                event,
+                version,
+                self.accepted.media,
+                !self.columns_sent,
+                self.clock.now(),
+            ),
             Shape::Partial(version) | Shape::PartialList(version) => wire::bookmark(
                 version.api_version(),
                 "PartialObjectMetadata",

@@ -52,6 +52,9 @@ pub(crate) struct Scope<'a> {
     pub(crate) deletion: Option<Value>,
     /// Whether the object is deleted as part of a collection.
     pub(crate) of_collection: bool,
+    /// Whether the object is a new Job without labels. As upstream, it gets all labels of its template, including the
+    /// generated ones.
+    pub(crate) inherits_labels: bool,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -73,6 +76,7 @@ impl<'a> Scope<'a> {
             trail: call.trail.clone(),
             deletion: None,
             of_collection: false,
+            inherits_labels: false,
             warnings: Vec::new(),
         }
     }

@@ -1,5 +1,8 @@
 //! Serves OpenAPI. Version 3 has one document for each group and version, with its operations and schemas. Version 2
 //! has one document for all of them.
+//!
+//! Each is built at its first request, and kept until one of its resources changes. Version 2 is assembled from one
+//! part for each CRD, so a change rebuilds only that part.
 
 mod custom;
 mod descriptions;
@@ -8,7 +11,7 @@ pub(crate) mod resolved;
 mod schemas;
 mod version_2;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use coffer_auth::ports::GroupResource;
 use coffer_store::registry::ReadAt;
@@ -17,41 +20,40 @@ use http::header::{ACCEPT, CACHE_CONTROL, EXPIRES, HeaderValue, LOCATION, VARY};
 use http::{Response, StatusCode};
 use serde_json::{Map, Value, json};
 
+use self::version_2::Format;
+pub(crate) use self::version_2::Part;
 use crate::body::Body;
-use crate::discovery::document::{etag, tagged};
+use crate::discovery::document::{Document, etag, tagged};
 use crate::discovery::version::{GIT_VERSION, MINOR_VERSION};
 use crate::handlers::call::Call;
-use crate::negotiate::Offers;
-use crate::resources::Served;
+use crate::resources::memo::Source;
+use crate::resources::{Resource, Served};
 use crate::respond;
 
 /// Serves the index at `/openapi/v3` if `path` is empty, and otherwise the document of one group and version.
 pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<Response<Body>, Status> {
-    // The index puts each document's hash into its URL, so that clients can cache a response to that URL for long.
-    let hashes = served.openapi.get_or_init(|| hashes(served));
     if path.is_empty() {
-        let paths: Map<String, Value> = hashes
-            .iter()
-            .map(|(path, hash)| {
-                (path.clone(), json!({ "serverRelativeURL": format!("/openapi/v3/{path}?hash={hash}") }))
-            })
-            .collect();
-        let bytes = json!({ "paths": paths }).to_string().into_bytes();
-        return Ok(tagged(call, &etag(&bytes), bytes, "application/json"));
+        let index = index(served).await?;
+        return tagged(call, index.tag(), std::future::ready(Ok(Arc::clone(&index))), "application/json")
+            .await;
     }
 
-    let (Some(hash), Some((_, group, version))) =
-        (hashes.get(path), group_versions(served).into_iter().find(|(known, _, _)| known == path))
-    else {
-        return Ok(respond::page_not_found());
+    let (group, version) = match Vec::from_iter(path.split('/'))[..] {
+        ["api", version] => ("", version),
+        ["apis", group, version] if !group.is_empty() => (group, version),
+        _ => return Ok(respond::page_not_found()),
     };
+    if served.of_version(group, version).next().is_none() {
+        return Ok(respond::page_not_found());
+    }
     if !accepts(call, VERSION_3_PROTOBUF) {
         return Ok(not_acceptable());
     }
 
     // A client with an outdated hash is redirected to the current one.
+    let hash = hash(served, group, version).await?;
     let wanted = call.query.text("hash");
-    if !wanted.is_empty() && wanted != *hash {
+    if !wanted.is_empty() && wanted != hash.as_str() {
         let mut response = respond::raw(StatusCode::MOVED_PERMANENTLY, "application/json", "");
         if let Ok(location) = HeaderValue::from_str(&format!("/openapi/v3/{path}?hash={hash}")) {
             response.headers_mut().insert(LOCATION, location);
@@ -59,11 +61,9 @@ pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<R
         return Ok(response);
     }
 
-    // Build the document, with the group's CRDs if it has any. A URL with a hash always has the same content, so its
-    // response may be cached for good.
-    let definitions = definitions(served, &group).await?;
-    let bytes = document(served, &group, &version, &definitions);
-    let mut response = tagged(call, hash, bytes, "application/json");
+    let build = async { document(served, group, version).await.map(Document::from) };
+    let document = served.documents.get(Source::Group(group.to_owned()), path, build);
+    let mut response = tagged(call, &hash, document, "application/json").await?;
     response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
     if !wanted.is_empty() {
         mark_immutable(&mut response, call);
@@ -100,54 +100,44 @@ fn not_acceptable() -> Response<Body> {
     response
 }
 
-/// Computes the hash of each v3 document, by its path. A built-in group is hashed by its content. A custom group is
-/// hashed by the `resourceVersion`s of its CRDs, so that the CRDs need not be read.
-fn hashes(served: &Served) -> BTreeMap<String, String> {
-    let hash = |(path, group, version): (String, String, String)| {
-        let hash = if served.is_custom_group(&group) {
-            let definitions: Vec<String> = served
-                .of_version(&group, &version)
-                .map(|resource| format!("{}@{}", resource.info.plural, resource.definition_version))
-                .collect();
-            etag(
-                format!("{GIT_VERSION} {} {path} {}", env!("CARGO_PKG_VERSION"), definitions.join(" "))
-                    .as_bytes(),
-            )
-        } else {
-            etag(&document(served, &group, &version, &Definitions::new()))
-        };
-        (path, hash)
+/// Returns the index of the v3 documents. Each URL has its document's hash, so that clients can cache it for long.
+async fn index(served: &Served) -> Result<Arc<Document>, Status> {
+    let build = async {
+        let mut paths = Map::new();
+        for (path, group, version) in group_versions(served) {
+            let url = format!("/openapi/v3/{path}?hash={}", hash(served, &group, &version).await?);
+            paths.insert(path, json!({ "serverRelativeURL": url }));
+        }
+        Ok(json!({ "paths": paths }).to_string().into_bytes().into())
     };
-    group_versions(served).into_iter().map(hash).collect()
+    served.documents.get(Source::All, "/openapi/v3", build).await
 }
 
-/// The CRDs whose schemas go into an OpenAPI document, by name.
-type Definitions = BTreeMap<String, coffer_types::Value>;
-
-/// Reads the CRDs of a group's custom resources. A built-in group has none.
-async fn definitions(served: &Served, group: &str) -> Result<Definitions, Status> {
-    let mut found = Definitions::new();
-    let definitions =
-        served.preferred(&GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions"));
-    if let Some(definitions) = definitions.filter(|_| served.is_custom_group(group)) {
-        let plurals: BTreeSet<&str> = served
-            .all()
-            .filter(|resource| resource.info.group == group)
-            .map(|resource| resource.info.plural.as_str())
-            .collect();
-        for plural in plurals {
-            let name = format!("{plural}.{group}");
-            match definitions.registry()?.get("", &name, ReadAt::Any).await {
-                Ok(stored) => {
-                    found.insert(name, definitions.wire.read(&stored)?);
-                }
-                // The CRD has been deleted in the meantime.
-                Err(status) if status.code == 404 => {}
-                Err(status) => return Err(status),
-            }
+/// Returns the hash of a v3 document. A built-in group is hashed by its content. A custom group is hashed by the
+/// digests of its CRDs, so that the CRDs need not be read.
+async fn hash(served: &Served, group: &str, version: &str) -> Result<Arc<String>, Status> {
+    let build = async {
+        if !served.is_custom_group(group) {
+            return Ok(etag(&document(served, group, version).await?));
         }
+        let mut inputs =
+            format!("{GIT_VERSION} {} {group} {version} ", env!("CARGO_PKG_VERSION")).into_bytes();
+        inputs.extend(served.of_version(group, version).flat_map(|resource| &resource.definition_digest));
+        Ok(etag(&inputs))
+    };
+    served.openapi_hashes.get(Source::Group(group.to_owned()), version, build).await
+}
+
+/// Reads the CRD of a custom resource. Returns `None` if it has been deleted in the meantime.
+async fn definition(served: &Served, resource: &Resource) -> Result<Option<coffer_types::Value>, Status> {
+    let definitions = GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions");
+    let Some(definitions) = served.preferred(&definitions) else { return Ok(None) };
+    let name = format!("{}.{}", resource.info.plural, resource.info.group);
+    match definitions.registry()?.get("", &name, ReadAt::Any).await {
+        Ok(stored) => definitions.wire.read(&stored).map(Some),
+        Err(status) if status.code == 404 => Ok(None),
+        Err(status) => Err(status),
     }
-    Ok(found)
 }
 
 /// The substring that identifies the protobuf media types of `/openapi/v3`. Clients that request one get JSON.
@@ -169,25 +159,49 @@ pub(crate) async fn answer_version_2(call: &Call, served: &Served) -> Result<Res
         .filter_map(|value| value.to_str().ok())
         .any(|value| value.contains(VERSION_2) && value.contains("protobuf"));
 
-    let hashes = served.openapi.get_or_init(|| hashes(served));
-    let tag = etag(hashes.values().map(String::as_str).collect::<String>().as_bytes());
-
-    let mut paths = Map::new();
-    let mut components = schemas::Components::new();
-    let mut known = Definitions::new();
-    for (_, group, version) in group_versions(served) {
-        if served.is_custom_group(&group) {
-            known.extend(definitions(served, &group).await?);
-        }
-        describe(served, &group, &version, &known, &mut paths, &mut components);
-    }
-
-    let document = version_2::document(paths, components);
-    let (bytes, kind) = match wants_protobuf {
-        true => (version_2::encode(&document), VERSION_2_PROTOBUF),
-        false => (document.to_string().into_bytes(), "application/json"),
+    let (format, content_type) = if wants_protobuf {
+        (Format::Protobuf, VERSION_2_PROTOBUF)
+    } else {
+        (Format::Json, "application/json")
     };
-    Ok(tagged(call, &tag, bytes, kind))
+
+    let build = async {
+        let mut parts = vec![built_in_part(served, format).await?];
+        for resource in Vec::from_iter(served.all().filter(|resource| resource.is_custom())) {
+            parts.push(custom_part(served, resource, format).await?);
+        }
+        Ok(version_2::document(&parts, format).into())
+    };
+    let document = served.documents.get(Source::All, format.name(), build);
+    // The index of v3 has the hash of everything that v2 describes.
+    tagged(call, index(served).await?.tag(), document, content_type).await
+}
+
+/// Returns the part of OpenAPI v2 that describes all built-in resources.
+async fn built_in_part(served: &Served, format: Format) -> Result<Arc<Part>, Status> {
+    let build = async {
+        let mut paths = Map::new();
+        let mut components = schemas::Components::new();
+        for resource in Vec::from_iter(served.all().filter(|resource| !resource.is_custom())) {
+            describe(served, resource, &mut paths, &mut components).await?;
+        }
+        Ok(Part::new(paths, components, format))
+    };
+    served.openapi_parts.get(Source::BuiltIn, format.name(), build).await
+}
+
+/// Returns the part of OpenAPI v2 that describes one version of a custom resource.
+async fn custom_part(served: &Served, resource: &Resource, format: Format) -> Result<Arc<Part>, Status> {
+    let build = async {
+        let mut paths = Map::new();
+        let mut components = schemas::Components::new();
+        let (object, list) = describe(served, resource, &mut paths, &mut components).await?;
+        // The built-in part has the schemas that these two refer to.
+        components.retain(|name, _| *name == object || *name == list);
+        Ok(Part::new(paths, components, format))
+    };
+    let name = format!("{} {}", resource.info.version, format.name());
+    served.openapi_parts.get(Source::Custom(resource.info.name()), &name, build).await
 }
 
 /// Lists the path below `/openapi/v3/`, the group and the version of every document.
@@ -206,35 +220,35 @@ fn group_versions(served: &Served) -> Vec<(String, String, String)> {
     all
 }
 
-/// Adds the OpenAPI paths and the schemas of every resource in one version of a group.
-fn describe(
+/// Adds the OpenAPI paths and the schemas of a resource. Returns the names of the schemas of its kind and its list.
+async fn describe(
     served: &Served,
-    group: &str,
-    version: &str,
-    definitions: &Definitions,
+    resource: &Resource,
     paths: &mut Map<String, Value>,
     components: &mut schemas::Components,
-) {
-    for resource in served.of_version(group, version) {
-        let info = &resource.info;
-        let names = if info.behaviour.offers == Offers::Custom {
-            custom::add(info, definitions.get(&format!("{}.{}", info.plural, info.group)), components)
-        } else {
-            let mut name = |kind: &str| {
-                schemas::add_kind(&info.group, &info.version, kind, components).unwrap_or_default()
-            };
-            let object = name(&info.kind);
-            let list = if info.verbs.contains(&"list") { name(&info.list_kind) } else { String::new() };
-            (object, list)
-        };
-        paths::add(resource, names, components, paths);
-    }
+) -> Result<(String, String), Status> {
+    let info = &resource.info;
+    let names = if resource.is_custom() {
+        custom::add(info, definition(served, resource).await?.as_ref(), components)
+    } else {
+        let mut name =
+            |kind: &str| schemas::add_kind(&info.group, &info.version, kind, components).unwrap_or_default();
+        let object = name(&info.kind);
+        let list = if info.verbs.contains(&"list") { name(&info.list_kind) } else { String::new() };
+        (object, list)
+    };
+    paths::add(resource, names.clone(), components, paths);
+    // Hundreds of resources take long enough to delay other requests.
+    tokio::task::yield_now().await;
+    Ok(names)
 }
 
-fn document(served: &Served, group: &str, version: &str, definitions: &Definitions) -> Vec<u8> {
+async fn document(served: &Served, group: &str, version: &str) -> Result<Vec<u8>, Status> {
     let mut paths = Map::new();
     let mut components = schemas::Components::new();
-    describe(served, group, version, definitions, &mut paths, &mut components);
+    for resource in Vec::from_iter(served.of_version(group, version)) {
+        describe(served, resource, &mut paths, &mut components).await?;
+    }
     schemas::name_for(group, version, &mut components);
     let document = json!({
         "openapi": "3.0.0",
@@ -247,5 +261,5 @@ fn document(served: &Served, group: &str, version: &str, definitions: &Definitio
             },
         },
     });
-    document.to_string().into_bytes()
+    Ok(document.to_string().into_bytes())
 }

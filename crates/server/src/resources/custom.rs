@@ -24,7 +24,7 @@ use super::info::{Behaviour, ResourceInfo, SubresourceInfo};
 use super::printer::Printer;
 use super::scale::Scale;
 use super::strategy::Strategy;
-use super::{CustomGroup, Resource, Unserved, builtin};
+use super::{Group, Resource, Unserved, builtin};
 use crate::negotiate::Offers;
 use crate::state::Server;
 use crate::wire::{CustomWire, Wire};
@@ -112,20 +112,26 @@ impl CustomResources {
     /// Starts serving the CRDs that have changed, replaces the server's set of custom resources, and closes the stores
     /// that are no longer needed.
     fn publish(&mut self) {
+        let mut has_changed = !self.server.resources.load().has_definitions;
         for (name, definition) in std::mem::take(&mut self.pending) {
-            let current = self.served.remove(&name).filter(|resources| {
-                resources.first().is_some_and(|one| one.definition_version == definition.resource_version())
-            });
+            if self.is_current(&definition) {
+                continue;
+            }
+            has_changed = true;
+            self.served.remove(&name);
             if !has_store(&definition) {
                 continue;
             }
-            match current.map_or_else(|| self.resources(&definition), Ok) {
+            match self.resources(&definition) {
                 Ok(resources) => drop(self.served.insert(name, resources)),
                 Err(error) => {
                     tracing::warn!(name, %error, "custom resource cannot be served");
                     self.pending.insert(name, definition);
                 }
             }
+        }
+        if !has_changed && self.opened.len() == self.served.len() {
+            return;
         }
         let gone: Vec<_> = self.opened.extract_if(.., |name, _| !self.served.contains_key(name)).collect();
 
@@ -137,10 +143,23 @@ impl CustomResources {
         self.replaced.clear();
         for (_, Opened { store, .. }) in gone {
             self.storage.close(&store.group, &store.plural);
+            self.server.metrics.remove_resource(&store.group, &store.plural);
         }
     }
 
-    fn groups(&self) -> Vec<CustomGroup> {
+    /// Whether what is served for a CRD stays the same, as it does when only the labels change.
+    fn is_current(&self, definition: &Value) -> bool {
+        let name = definition.name();
+        let Some((resources, opened)) = self.served.get(name).zip(self.opened.get(name)) else {
+            return !has_store(definition);
+        };
+        let terminating = definition.deletion_timestamp().is_some();
+        has_store(definition)
+            && resources.iter().chain(&opened.unserved).all(|resource| resource.terminating == terminating)
+            && opened.store.is_for(definition)
+    }
+
+    fn groups(&self) -> Vec<Group> {
         let mut groups: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for resource in self.served.values().flatten() {
             groups.entry(resource.info.group.clone()).or_default().insert(resource.info.version.clone());
@@ -150,7 +169,7 @@ impl CustomResources {
             .map(|(name, versions)| {
                 let mut versions: Vec<String> = versions.into_iter().collect();
                 versions.sort_by_key(|version| std::cmp::Reverse(version_rank(version)));
-                CustomGroup { name, versions }
+                Group { name, versions }
             })
             .collect()
     }
@@ -210,7 +229,7 @@ impl CustomResources {
                 scale,
                 terminating,
                 deprecation: deprecation(version, versions, group, &kind),
-                definition_version: definition.resource_version().to_owned(),
+                definition_digest: store.fingerprint.clone(),
                 retired: Some(store.retired.clone()),
             }));
         }

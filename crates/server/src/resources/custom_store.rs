@@ -34,7 +34,7 @@ pub(super) struct CustomStore {
     /// Ends the watches of this store. It is cancelled when the store is dropped or the server stops.
     pub(super) retired: CancellationToken,
     _retire: DropGuard,
-    fingerprint: Vec<u8>,
+    pub(super) fingerprint: Vec<u8>,
 }
 
 impl CustomStore {

@@ -63,6 +63,10 @@ pub(crate) struct SubresourceInfo {
 }
 
 impl ResourceInfo {
+    pub(crate) fn is_job(&self) -> bool {
+        self.group == "batch" && self.plural == "jobs"
+    }
+
     /// The resource's group and plural name.
     pub(crate) fn name(&self) -> GroupResource {
         GroupResource::new(&self.group, &self.plural)

@@ -5,14 +5,15 @@ pub(crate) mod builtin;
 pub(crate) mod custom;
 mod custom_store;
 pub(crate) mod info;
+pub(crate) mod memo;
 pub(crate) mod printer;
 pub(crate) mod row;
 pub(crate) mod scale;
 mod stored;
 pub(crate) mod strategy;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use coffer_auth::ports::{CreateOnly, GroupResource, ServedResource};
@@ -22,9 +23,12 @@ use tokio_util::sync::CancellationToken;
 
 use self::builtin::groups_in_order;
 use self::info::ResourceInfo;
+use self::memo::Memo;
 use self::printer::Printer;
 use self::strategy::Strategy;
+use crate::discovery::document::Document;
 use crate::negotiate::Offers;
+use crate::openapi::Part;
 use crate::wire::Wire;
 
 /// One version of a served resource.
@@ -48,8 +52,8 @@ pub(crate) struct Resource {
     pub(crate) terminating: bool,
     /// The warning that every request gets if this version is deprecated.
     pub(crate) deprecation: Option<String>,
-    /// The `resourceVersion` of a custom resource's CRD, or "" for a built-in resource.
-    pub(crate) definition_version: String,
+    /// A digest of the UID and the spec of a custom resource's CRD. It is empty for a built-in resource.
+    pub(crate) definition_digest: Vec<u8>,
     /// Ends the watches of a custom resource. It is cancelled when the CRD is removed, its spec changes or the server
     /// stops.
     pub(crate) retired: Option<CancellationToken>,
@@ -59,6 +63,10 @@ impl Resource {
     /// Returns the resource's store, or 405 if it stores nothing.
     pub(crate) fn registry(&self) -> Result<&Arc<dyn Registry>, coffer_types::Status> {
         self.registry.as_ref().ok_or_else(crate::respond::no_such_method)
+    }
+
+    pub(crate) fn is_custom(&self) -> bool {
+        self.info.behaviour.offers == Offers::Custom
     }
 
     /// Returns the verbs that discovery lists. While the CRD is terminating, they exclude those that write objects.
@@ -81,23 +89,19 @@ pub(crate) struct Served {
     pub(crate) has_definitions: bool,
     /// The custom resources without a served version, which only the server itself reaches.
     pub(crate) unserved: Unserved,
-    /// Groups of custom resources.
-    custom_groups: Vec<CustomGroup>,
-    /// The hash of each OpenAPI v3 document by its path, computed at the first request for one.
-    pub(crate) openapi: OnceLock<BTreeMap<String, String>>,
+    /// Groups of custom resources, sorted by name.
+    custom_groups: Vec<Group>,
+    /// The documents of discovery and OpenAPI.
+    pub(crate) documents: Memo<Document>,
+    /// The hashes of the OpenAPI documents.
+    pub(crate) openapi_hashes: Memo<String>,
+    /// The parts from which OpenAPI v2 is assembled.
+    pub(crate) openapi_parts: Memo<Part>,
 }
 
 /// The custom resources whose CRDs serve no version, each in its storage version. The server needs them to delete their
 /// objects.
 pub(crate) type Unserved = BTreeMap<GroupResource, Arc<Resource>>;
-
-/// A group that only custom resources have.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CustomGroup {
-    pub(crate) name: String,
-    /// The served versions, the preferred one first.
-    pub(crate) versions: Vec<String>,
-}
 
 /// An API group with its versions, the preferred one first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,10 +111,7 @@ pub(crate) struct Group {
 }
 
 impl Served {
-    fn new(
-        resources: BTreeMap<(String, String, String), Arc<Resource>>,
-        custom_groups: Vec<CustomGroup>,
-    ) -> Self {
+    fn new(resources: BTreeMap<(String, String, String), Arc<Resource>>, custom_groups: Vec<Group>) -> Self {
         let mut served = Self { resources, custom_groups, ..Self::default() };
         served.versions = served.all().map(|resource| resource.info.served()).collect();
         served.collected = served.all().filter_map(|resource| served.as_collected(resource)).collect();
@@ -127,8 +128,8 @@ impl Served {
         collected.then(|| info.served())
     }
 
-    /// Returns every resource that can be listed and deleted. Each snapshot always returns the same allocation, so
-    /// callers can detect a change by its address.
+    /// Returns every resource that can be listed and deleted. The allocation stays the same until a resource
+    /// changes, so callers can detect a change by its address.
     pub(crate) fn collected(&self) -> Arc<[ServedResource]> {
         Arc::clone(&self.collected)
     }
@@ -141,10 +142,10 @@ impl Served {
     pub(crate) fn preferred(&self, name: &GroupResource) -> Option<&Arc<Resource>> {
         let find = |version: &str| self.find(&name.group, version, &name.resource);
         let built_in = groups_in_order().iter().filter(|(group, _)| *group == name.group);
-        built_in.flat_map(|(_, versions)| *versions).find_map(|version| find(version)).or_else(|| {
-            let custom = self.custom_groups.iter().filter(|custom| custom.name == name.group);
-            custom.flat_map(|custom| &custom.versions).find_map(|version| find(version))
-        })
+        built_in
+            .flat_map(|(_, versions)| *versions)
+            .find_map(|version| find(version))
+            .or_else(|| self.custom_group(&name.group)?.versions.iter().find_map(|version| find(version)))
     }
 
     pub(crate) fn of_version<'a>(
@@ -152,10 +153,8 @@ impl Served {
         group: &'a str,
         version: &'a str,
     ) -> impl Iterator<Item = &'a Arc<Resource>> + 'a {
-        self.resources
-            .iter()
-            .filter(move |((g, v, _), _)| g == group && v == version)
-            .map(|(_, resource)| resource)
+        let from = self.resources.range((group.to_owned(), version.to_owned(), String::new())..);
+        from.take_while(move |((g, v, _), _)| g == group && v == version).map(|(_, resource)| resource)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Resource>> {
@@ -164,22 +163,51 @@ impl Served {
 
     /// Groups in the order of discovery: core first, then upstream's order, then custom ones by name.
     pub(crate) fn groups(&self) -> Vec<Group> {
-        let mut groups: Vec<Group> = groups_in_order()
-            .iter()
-            .filter(|(name, _)| self.resources.keys().any(|(group, _, _)| group == name))
-            .map(|(name, versions)| Group {
-                name: (*name).to_owned(),
-                versions: versions.iter().map(|version| (*version).to_owned()).collect(),
-            })
-            .collect();
-        for custom in &self.custom_groups {
-            groups.push(Group { name: custom.name.clone(), versions: custom.versions.clone() });
-        }
-        groups
+        let built_in = groups_in_order().iter().filter_map(|(name, _)| self.built_in_group(name));
+        built_in.chain(self.custom_groups.iter().cloned()).collect()
+    }
+
+    pub(crate) fn group(&self, name: &str) -> Option<Group> {
+        self.built_in_group(name).or_else(|| self.custom_group(name).cloned())
+    }
+
+    fn built_in_group(&self, name: &str) -> Option<Group> {
+        let (_, versions) = groups_in_order().iter().find(|(group, _)| *group == name)?;
+        let ((first, ..), _) =
+            self.resources.range((name.to_owned(), String::new(), String::new())..).next()?;
+        let versions = versions.iter().map(|version| (*version).to_owned()).collect();
+        (first == name).then(|| Group { name: name.to_owned(), versions })
+    }
+
+    fn custom_group(&self, name: &str) -> Option<&Group> {
+        let index = self.custom_groups.binary_search_by(|group| group.name.as_str().cmp(name));
+        self.custom_groups.get(index.ok()?)
     }
 
     pub(crate) fn is_custom_group(&self, group: &str) -> bool {
-        self.custom_groups.iter().any(|custom| custom.name == group)
+        self.custom_group(group).is_some()
+    }
+
+    /// Returns the resources that `other` lacks, or describes differently.
+    fn missing_in(&self, other: &Self) -> Vec<GroupResource> {
+        let missing = self.resources.iter().filter(|(key, own)| {
+            other.resources.get(*key).is_none_or(|other| {
+                other.definition_digest != own.definition_digest || other.terminating != own.terminating
+            })
+        });
+        missing.map(|(_, own)| own.info.name()).collect()
+    }
+
+    /// Takes over what was derived from `before` and is still valid.
+    fn inherit(&mut self, before: &Self) {
+        let changed = BTreeSet::from_iter(self.missing_in(before).into_iter().chain(before.missing_in(self)));
+        self.documents = before.documents.without(&changed);
+        self.openapi_hashes = before.openapi_hashes.without(&changed);
+        self.openapi_parts = before.openapi_parts.without(&changed);
+        if changed.is_empty() {
+            self.collected = Arc::clone(&before.collected);
+            self.versions = Arc::clone(&before.versions);
+        }
     }
 }
 
@@ -211,28 +239,21 @@ impl Resources {
     }
 
     /// Replaces all custom resources. A built-in resource cannot be replaced.
-    pub(crate) fn set_custom(
-        &self,
-        custom: Vec<Arc<Resource>>,
-        groups: Vec<CustomGroup>,
-        unserved: Unserved,
-    ) {
+    pub(crate) fn set_custom(&self, custom: Vec<Arc<Resource>>, groups: Vec<Group>, unserved: Unserved) {
         let _writing = self.writing.lock();
         let current = self.served.load();
         let mut resources: BTreeMap<_, _> = current
             .resources
             .iter()
-            .filter(|(_, resource)| resource.info.behaviour.offers != Offers::Custom)
+            .filter(|(_, resource)| !resource.is_custom())
             .map(|(key, resource)| (key.clone(), Arc::clone(resource)))
             .collect();
         for resource in custom {
             resources.entry(key(&resource.info)).or_insert(resource);
         }
-        self.served.store(Arc::new(Served {
-            has_definitions: true,
-            unserved,
-            ..Served::new(resources, groups)
-        }));
+        let mut served = Served { has_definitions: true, unserved, ..Served::new(resources, groups) };
+        served.inherit(&current);
+        self.served.store(Arc::new(served));
     }
 }
 

@@ -55,7 +55,7 @@ impl Scale {
             printer: Printer::Custom(Arc::new(Columns::of_version(&paths.columns()))),
             terminating: false,
             deprecation: None,
-            definition_version: String::new(),
+            definition_digest: Vec::new(),
             retired: None,
             scale: None,
         };

@@ -250,7 +250,7 @@ impl Pipeline {
             Err(body::too_large())
         } else {
             (!is_long_running(info))
-                .then(|| request_deadline(&parts.method, query, self.options.request_timeout))
+                .then(|| request_deadline(&parts.method, &info.verb, query, self.options.request_timeout))
                 .transpose()
         };
         // A request that is rejected this early still gets an audit entry. `deadline` is now the timeout and the
@@ -572,6 +572,7 @@ fn content_length(parts: &Head) -> Option<u64> {
 /// Returns the request's timeout, which `?timeout` can shorten, and the message of the 504 for exceeding it.
 fn request_deadline(
     method: &Method,
+    verb: &str,
     query: &Query,
     limit: Duration,
 ) -> Result<(Duration, &'static str), Status> {
@@ -585,7 +586,12 @@ fn request_deadline(
         })?,
     };
     let timeout = if timeout.is_zero() { limit } else { timeout.min(limit) };
-    Ok(if is_read(method) { (timeout, READ) } else { (timeout.min(WRITE_DEADLINE), WRITE) })
+    // As upstream, the deletion of a collection has as much time as a list.
+    Ok(if is_read(method) || verb == "deletecollection" {
+        (timeout, READ)
+    } else {
+        (timeout.min(WRITE_DEADLINE), WRITE)
+    })
 }
 
 fn timed_out(text: &str) -> Status {
@@ -606,9 +612,12 @@ mod tests {
             (Method::GET, "timeout=1h", Ok(60)),
             (Method::POST, "", Ok(34)),
             (Method::POST, "timeout=40s", Ok(34)),
+            (Method::DELETE, "", Ok(60)),
             (Method::GET, "timeout=abc", Err(400)),
         ] {
-            let got = request_deadline(&method, &Query::parse(query), Options::default().request_timeout);
+            let verb = if method == Method::DELETE { "deletecollection" } else { "" };
+            let got =
+                request_deadline(&method, verb, &Query::parse(query), Options::default().request_timeout);
             assert_eq!(
                 got.map(|(limit, _)| limit.as_secs()).map_err(|status| status.code),
                 expected,

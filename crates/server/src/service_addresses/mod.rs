@@ -1,32 +1,46 @@
 //! Allocates the cluster IPs and node ports of Services.
 //!
-//! Each IP is held by an IPAddress object, so that two servers on one store never allocate the same one. Absent:
-//! dual-stack Services, and health check node ports.
+//! Each IP is held by an IPAddress object, so that two servers on one store never allocate the same one. The controller
+//! in `controllers/address_repair.rs` deletes those that an interrupted write leaves. Absent: dual-stack Services, and
+//! health check node ports.
 
+mod node_ports;
 pub(crate) mod range;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_auth::ports::{GroupResource, Interest};
-use coffer_store::registry::{DeleteCheck, ListRequest, Preconditions, ReadAt};
+use coffer_store::registry::{DeleteCheck, ListRequest, Preconditions, Predicate, ReadAt, Stored};
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, Shown, go_quote, to_status};
 use coffer_types::{Status, Value, random};
 
+use self::node_ports::node_port;
+pub(crate) use self::node_ports::{NODE_PORTS_FIELD, node_ports_field};
 pub use self::range::Range;
 use crate::handlers::write::Scope;
+use crate::resources::Resource;
 use crate::state::Server;
 
-/// How many random cluster IPs are tried for a Service before the range counts as full.
-const ATTEMPTS: usize = 64;
-/// The range of node ports, which is upstream's default.
-const NODE_PORTS: std::ops::RangeInclusive<i64> = 30_000..=32_767;
+/// The label of an IPAddress that names its creator.
+pub(crate) const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
+/// The value of [`MANAGED_BY`] on the addresses that an API server reserves.
+pub(crate) const ALLOCATOR: &str = "ipallocator.k8s.io";
 
-/// The cluster IPs that one write of a Service has allocated. They must be released if the write fails.
+/// How many random cluster IPs are tried for a Service before the free ones are listed.
+const RANDOM_ATTEMPTS: usize = 2;
+
+/// What one write of a Service holds until it ends.
 #[derive(Debug, Default)]
-pub(crate) struct Claims(Vec<String>);
+pub(crate) struct Claims {
+    /// The cluster IP that the write has reserved.
+    address: Option<String>,
+    /// The node ports that the write has locked.
+    ports: Vec<node_ports::Lock>,
+}
 
 pub(crate) fn is_service(scope: &Scope<'_>) -> bool {
     let info = &scope.resource.info;
@@ -66,7 +80,7 @@ pub(crate) async fn allocate(
     if matches!(kind.as_str(), "NodePort" | "LoadBalancer")
         && new.at(&["spec", "allocateLoadBalancerNodePorts"]).and_then(Value::as_bool) != Some(false)
     {
-        let outcome = allocate_node_ports(scope, new).await;
+        let outcome = node_ports::allocate(scope, new, old, &mut claims.ports).await;
         if let Err(status) = outcome {
             claims.release(scope.server).await;
             return Err(status);
@@ -76,11 +90,17 @@ pub(crate) async fn allocate(
 }
 
 impl Claims {
-    /// Releases the claimed addresses, after the write has failed.
+    /// Releases everything, after the write has failed.
     pub(crate) async fn release(self, server: &Server) {
-        for address in self.0 {
-            release_address(server, &address).await;
+        if let Some(address) = &self.address {
+            release_address(server, address).await;
         }
+        self.keep(server).await;
+    }
+
+    /// Releases only the locks, after the Service has been stored.
+    pub(crate) async fn keep(self, server: &Server) {
+        futures::future::join_all(self.ports.into_iter().map(|lock| lock.release(server))).await;
     }
 }
 
@@ -102,17 +122,18 @@ impl DeleteCheck for AlwaysDelete {
 
 /// Releases the cluster IPs of `old` that `new` does not have, or all of them if the Service was deleted.
 pub(crate) async fn release(server: &Server, old: &Value, new: Option<&Value>) {
-    let cluster_ips = |service: &Value| -> Vec<String> {
-        let all = service.at(&["spec", "clusterIPs"]).and_then(Value::as_array).unwrap_or_default();
-        all.iter().filter_map(Value::as_str).filter(|text| *text != "None").map(str::to_owned).collect()
-    };
     let kept = new.map(cluster_ips).unwrap_or_default();
     for address in cluster_ips(old).into_iter().filter(|address| !kept.contains(address)) {
         release_address(server, &address).await;
     }
 }
 
-fn addresses() -> GroupResource {
+pub(crate) fn cluster_ips(service: &Value) -> Vec<String> {
+    let all = service.items_at(&["spec", "clusterIPs"]);
+    all.iter().filter_map(Value::as_str).filter(|text| *text != "None").map(str::to_owned).collect()
+}
+
+pub(crate) fn addresses() -> GroupResource {
     GroupResource::new("networking.k8s.io", "ipaddresses")
 }
 
@@ -217,56 +238,89 @@ async fn claim(
         );
         return Err(invalid(why));
     }
-    let already_allocated =
-        || invalid(format!("failed to allocate IP {wanted}: provided IP is already allocated"));
-
-    // An IPAddress object normally reserves an address, but a Service that `coffer sync` has copied from another site
-    // has none here. So the addresses of the other Services are checked too.
-    let others = other_services(scope, service).await?;
-    let is_in_use =
-        |address: &str| others.iter().any(|other| other.str_at(&["spec", "clusterIP"]) == address);
-    if !wanted.is_empty() && is_in_use(wanted) {
-        return Err(already_allocated());
+    if !wanted.is_empty() {
+        if try_claim(scope, service, wanted, claims).await? {
+            return Ok(wanted.to_owned());
+        }
+        return Err(invalid(format!("failed to allocate IP {wanted}: provided IP is already allocated")));
     }
 
-    for _ in 0..ATTEMPTS {
-        let address = if wanted.is_empty() {
-            let mut bytes = [0_u8; 4];
-            scope.server.random.fill(&mut bytes).map_err(Status::internal)?;
-            range.any(u32::from_le_bytes(bytes)).to_string()
-        } else {
-            wanted.to_owned()
-        };
-        if is_in_use(&address) {
-            continue;
-        }
-        if scope.options.dry_run {
+    // In a range with room, a random address is likely to be free. Otherwise every free one is tried.
+    for _ in 0..RANDOM_ATTEMPTS {
+        let address = range.any(random_number(scope)?).to_string();
+        if try_claim(scope, service, &address, claims).await? {
             return Ok(address);
         }
-        // Creating the IPAddress object reserves the address. If another Service holds it, a random choice is retried.
-        match reserve(scope, service, &address).await {
-            Ok(is_new) => {
-                if is_new {
-                    claims.0.push(address.clone());
-                }
-                return Ok(address);
-            }
-            Err(status) if status.reason != "AlreadyExists" => return Err(status),
-            Err(_) if !wanted.is_empty() => return Err(already_allocated()),
-            Err(_) => {}
+    }
+    let reservations = scope.server.resources.preferred(&addresses()).ok_or_else(no_addresses)?;
+    let reserved = list(&reservations, Interest::Whole).await?;
+    let services = list(scope.resource, Interest::Whole).await?;
+    let used = services.iter().filter_map(|service| service.field(CLUSTER_IP));
+    let used = BTreeSet::from_iter(used.chain(reserved.iter().map(|address| address.name.as_str())));
+    for address in range.all(random_number(scope)?).map(|address| address.to_string()) {
+        if !used.contains(address.as_str()) && try_claim(scope, service, &address, claims).await? {
+            return Ok(address);
         }
     }
     Err(Status::internal("failed to allocate a serviceIP: range is full"))
 }
 
+/// The selectable field with a Service's address.
+const CLUSTER_IP: &str = "spec.clusterIP";
+
+/// Selects the Services that have this cluster IP.
+struct HasAddress(String);
+
+impl Predicate for HasAddress {
+    fn is_everything(&self) -> bool {
+        false
+    }
+
+    fn matches(&self, service: &Stored) -> bool {
+        service.field(CLUSTER_IP) == Some(&self.0)
+    }
+}
+
+/// Reserves `address` for a Service, and returns whether it was free.
+async fn try_claim(
+    scope: &Scope<'_>,
+    service: &Value,
+    address: &str,
+    claims: &mut Claims,
+) -> Result<bool, Status> {
+    // An IPAddress object normally reserves an address, but a Service that `coffer sync` has copied from another site
+    // has none here. So the addresses of the other Services are checked too.
+    let holders = list(scope.resource, HasAddress(address.to_owned())).await?;
+    if holders.iter().any(|holder| !is_same_service(scope, service, holder)) {
+        return Ok(false);
+    }
+    if scope.options.dry_run {
+        return Ok(true);
+    }
+    match reserve(scope, service, address).await {
+        Ok(is_new) => {
+            claims.address = is_new.then(|| address.to_owned());
+            Ok(true)
+        }
+        Err(status) if status.reason == "AlreadyExists" => Ok(false),
+        Err(status) => Err(status),
+    }
+}
+
+fn no_addresses() -> Status {
+    Status::internal("no resource of addresses")
+}
+
+fn random_number(scope: &Scope<'_>) -> Result<u32, Status> {
+    let mut bytes = [0_u8; 4];
+    scope.server.random.fill(&mut bytes).map_err(Status::internal)?;
+    Ok(u32::from_le_bytes(bytes))
+}
+
 /// Creates the IPAddress that reserves `address` for a Service. Returns false if that Service already holds it, and
 /// fails with `AlreadyExists` if another does.
 async fn reserve(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bool, Status> {
-    let resource = scope
-        .server
-        .resources
-        .preferred(&addresses())
-        .ok_or_else(|| Status::internal("no resource of addresses"))?;
+    let resource = scope.server.resources.preferred(&addresses()).ok_or_else(no_addresses)?;
 
     let mut object = Value::object();
     object.set_type("networking.k8s.io/v1", "IPAddress");
@@ -275,7 +329,7 @@ async fn reserve(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bo
     let now = coffer_types::time::rfc3339(scope.server.clock.now());
     object.set(&["metadata", "creationTimestamp"], now.as_str());
     object.set(&["metadata", "labels", "ipaddress.kubernetes.io/ip-family"], "IPv4");
-    object.set(&["metadata", "labels", "ipaddress.kubernetes.io/managed-by"], "ipallocator.k8s.io");
+    object.set(&["metadata", "labels", MANAGED_BY], ALLOCATOR);
     for (field, value) in [
         ("group", ""),
         ("resource", "services"),
@@ -299,71 +353,19 @@ async fn reserve(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bo
     }
 }
 
-/// All stored Services except `service`.
-async fn other_services(scope: &Scope<'_>, service: &Value) -> Result<Vec<Value>, Status> {
-    let all = ListRequest {
+/// Lists the current objects of `resource` that match `predicate`, without decoding them.
+async fn list(resource: &Resource, predicate: impl Predicate) -> Result<Vec<Arc<Stored>>, Status> {
+    let request = ListRequest {
         namespace: String::new(),
         name: None,
         at: ReadAt::Latest,
         limit: 0,
         continue_token: String::new(),
-        predicate: std::sync::Arc::new(Interest::Whole),
+        predicate: Arc::new(predicate),
     };
-    let registry = scope.resource.registry()?;
-
-    let mut others = Vec::new();
-    for stored in &registry.list(all).await?.items {
-        let other = registry.decode(stored)?;
-        let is_self = other.name() == service.name() && other.namespace() == scope.namespace;
-        if !is_self {
-            others.push(other);
-        }
-    }
-    Ok(others)
+    Ok(resource.registry()?.list(request).await?.items)
 }
 
-/// Returns the node port of an entry of `spec.ports`, unless it is absent or zero.
-fn node_port(port: &Value) -> Option<i64> {
-    port.get("nodePort")?.as_i64().filter(|number| *number != 0)
-}
-
-/// Validates the node ports that a Service has chosen, and allocates a random free one to each port without one.
-async fn allocate_node_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(), Status> {
-    let node_ports = |service: &Value| -> Vec<i64> {
-        service.items_at(&["spec", "ports"]).iter().filter_map(node_port).collect()
-    };
-    let mut used: BTreeSet<i64> = other_services(scope, service).await?.iter().flat_map(node_ports).collect();
-
-    let path = Path::of(&["spec", "ports"]);
-    for (index, port) in service.items_at(&["spec", "ports"]).iter().enumerate() {
-        let Some(port) = node_port(port) else { continue };
-        let fault = if used.contains(&port) {
-            "provided port is already allocated"
-        } else if !NODE_PORTS.contains(&port) {
-            "provided port is not in the valid range. The range of valid ports is 30000-32767"
-        } else {
-            continue;
-        };
-        let path = path.index(index).child("nodePort");
-        return Err(to_status("", "Service", service.name(), &[FieldError::invalid(&path, port, fault)]));
-    }
-
-    used.extend(node_ports(service));
-    let ports = service.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
-    for port in ports.into_iter().flatten() {
-        if node_port(port).is_some() {
-            continue;
-        }
-        let mut bytes = [0_u8; 4];
-        scope.server.random.fill(&mut bytes).map_err(Status::internal)?;
-        let count = NODE_PORTS.end() - NODE_PORTS.start() + 1;
-        let start = i64::from(u32::from_le_bytes(bytes)) % count;
-        let free = (0..count)
-            .map(|offset| NODE_PORTS.start() + (start + offset) % count)
-            .find(|candidate| !used.contains(candidate))
-            .ok_or_else(|| Status::internal("failed to allocate a nodePort: range is full"))?;
-        used.insert(free);
-        port.set(&["nodePort"], free);
-    }
-    Ok(())
+fn is_same_service(scope: &Scope<'_>, service: &Value, stored: &Stored) -> bool {
+    stored.name == service.name() && stored.namespace == scope.namespace
 }

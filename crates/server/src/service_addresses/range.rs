@@ -59,6 +59,12 @@ impl Range {
     pub(super) fn any(&self, random: u32) -> Ipv4Addr {
         Ipv4Addr::from(self.base + 2 + random % (self.size() - 3))
     }
+
+    /// Returns every address that [`Self::any`] can return, starting with that of `random`.
+    pub(super) fn all(self, random: u32) -> impl Iterator<Item = Ipv4Addr> {
+        let count = self.size() - 3;
+        (0..count).map(move |offset| self.any(random % count + offset))
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use coffer_types::{SecretBytes, Value};
 
 use super::{CustomCodec, StoredForm, encode, events};
 use crate::negotiate::Media;
+use crate::service_addresses::{NODE_PORTS_FIELD, node_ports_field};
 
 /// How the objects of one resource are stored.
 pub(crate) enum StorageCodec {
@@ -150,6 +151,12 @@ impl ObjectCodec for StorageCodec {
             .map(|((name, path), text)| (*name, or_false(path, text)))
             .collect();
         source_of_event(&mut fields);
+        if fields
+            .iter()
+            .any(|(name, text)| *name == "spec.type" && matches!(&**text, "NodePort" | "LoadBalancer"))
+        {
+            fields.push((NODE_PORTS_FIELD, node_ports_field(&self.decode(stored)?)));
+        }
         Ok(Attributes { labels: found.labels, fields, needs_decoding: reencoded.is_some() })
     }
 }

@@ -5,8 +5,11 @@
 
 use std::time::Duration;
 
-use super::Cache;
+use coffer_types::Status;
+
+use super::{Cache, TOO_LARGE_RETRY_AFTER};
 use crate::kv::{KvError, RangeRequest, Revision, catch_panic, key_after};
+use crate::registry::error::{from_kv, too_large_resource_version};
 use crate::statistics::Consistency;
 
 /// How often each watch cache is compared with the store to detect that they have diverged, as upstream.
@@ -58,15 +61,43 @@ impl Cache {
         result
     }
 
+    /// Waits until every change up to `revision` has been dispatched to the watchers. The error is a 504 if the cache
+    /// makes no progress.
+    pub(crate) async fn catch_up(&self, revision: Revision) -> Result<(), Status> {
+        if self.shared.kv.supports_progress() {
+            self.wait_fresh(revision).await?;
+        }
+        // Without progress reports, an idle cache never reaches the revision. Equal keys prove that it is current.
+        let mut reached = self.position().revision;
+        while reached < revision && !self.matches_store_at(Some(revision)).await.map_err(from_kv)? {
+            self.wait_for(|now| reached < now.revision).await;
+            let before = std::mem::replace(&mut reached, self.position().revision);
+            if reached == before {
+                return Err(too_large_resource_version(revision, reached, TOO_LARGE_RETRY_AFTER));
+            }
+        }
+
+        // Changes are dispatched just after they are applied.
+        let applied = self.position().revision;
+        self.wait_for(|dispatched| applied <= dispatched.revision).await;
+        let state = self.state.read();
+        if state.ready { Ok(()) } else { Err(state.not_ready(self.clock().monotonic())) }
+    }
+
     /// Whether the store has the same keys and revisions as the cache. It reads only keys, a page at a time,
     /// and decrypts nothing.
     pub(super) async fn matches_store(&self) -> Result<bool, KvError> {
+        self.matches_store_at(None).await
+    }
+
+    /// Compares the cache with the store at `revision`, which defaults to that of the cache.
+    async fn matches_store_at(&self, revision: Option<Revision>) -> Result<bool, KvError> {
         let (objects, revision) = {
             let state = self.state.read();
             if !state.ready {
                 return Err(KvError::Unavailable("the cache is not filled".to_owned()));
             }
-            (state.objects.clone(), state.revision)
+            (state.objects.clone(), revision.unwrap_or(state.revision))
         };
 
         let root_len = self.objects.keys.root().len();

@@ -523,6 +523,10 @@ impl Registry for Store {
         }
     }
 
+    async fn catch_up(&self) -> Result<(), Status> {
+        self.cache.catch_up(self.current_revision().await?).await
+    }
+
     fn decode(&self, stored: &Stored) -> Result<Value, Status> {
         self.objects.decode(stored).map_err(|error| error.on_write())
     }

@@ -127,7 +127,6 @@ impl PathElement {
         let json = || {
             let decoded = json::decode_untyped(rest.as_bytes());
             let mut value = decoded.map_err(|error| SetError::new(error.to_string()))?.object;
-            // Upstream reads every number as a float.
             read_numbers(&mut value);
             Ok(value)
         };

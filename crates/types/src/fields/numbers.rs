@@ -1,18 +1,11 @@
-//! Numbers as upstream's field management reads them: always as floats.
+//! Numbers as upstream's field management reads them.
 
 use crate::Value;
 
-/// Rounds every number in an applied configuration to a 64-bit float, as upstream's parser does. A result that is
-/// whole and fits is stored as an integer.
+/// Turns each float of an applied configuration that is whole, such as `1.0`, into an integer, as upstream's
+/// conversion from YAML to JSON does. Integers are unchanged.
 pub fn read_numbers(value: &mut Value) {
-    // Every integer up to this magnitude is exactly representable as a float.
-    const EXACT: u64 = 1 << 53;
     match value {
-        Value::Int(number) if number.unsigned_abs() > EXACT => {
-            #[allow(clippy::cast_precision_loss, reason = "that is what upstream reads")]
-            let float = *number as f64;
-            *value = number_of(float);
-        }
         Value::Float(number) => *value = number_of(*number),
         Value::Array(items) => items.iter_mut().for_each(read_numbers),
         Value::Object(members) => members.values_mut().for_each(read_numbers),

@@ -168,6 +168,18 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
         errors.push(FieldError::forbidden(&path.child("tolerations"), detail));
     }
 
+    let old_gates = list(old, &["spec", "schedulingGates"]);
+    for (index, gate) in list(new, &["spec", "schedulingGates"]).iter().enumerate() {
+        if !old_gates.contains(gate) {
+            let name = gate.str_at(&["name"]);
+            let detail = format!("only deletion is allowed, but found new scheduling gate '{name}'");
+            errors.push(FieldError::forbidden(
+                &path.child("schedulingGates").index(index).child("name"),
+                detail,
+            ));
+        }
+    }
+
     if immutable_spec(new, old) != immutable_spec(old, old) {
         // Upstream appends a diff, which is omitted because it shows the values of environment variables.
         let detail = format!("pod updates may not change fields other than {UPDATABLE}\n");

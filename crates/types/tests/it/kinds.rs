@@ -61,6 +61,12 @@ impl Write<'_> {
         let errors = match (rules, self.operation) {
             (Some(rules), "create") => {
                 rules.prepare_create(&mut object);
+                // The server gives a Job that was sent without labels those of its template.
+                if let Some(labels) = object.at(&["spec", "template", "metadata", "labels"]).cloned()
+                    && self.kind == "Job"
+                {
+                    object.set(&["metadata", "labels"], labels);
+                }
                 rules.validate(&object)
             }
             (Some(rules), _) => {

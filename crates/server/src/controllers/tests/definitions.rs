@@ -23,7 +23,7 @@ fn crds() -> GroupResource {
 fn definitions_get_their_names() {
     let first = definition("foos", "Foo");
     let mut controller = custom_resources::CrdLifecycle::default();
-    let actions = controller.step(Event::Changed(crds(), Change::Reset(vec![first.clone()])));
+    let actions = act(&mut controller, Event::Changed(crds(), Change::Reset(vec![first.clone()])));
     assert_eq!(
         show(&actions),
         [
@@ -40,7 +40,7 @@ fn definitions_get_their_names() {
     assert_eq!(condition.str_at(&["lastTransitionTime"]), NOW);
 
     let change = |object: &Value| Event::Changed(crds(), Change::Applied(Box::new(object.clone())));
-    assert_eq!(show(&controller.step(change(&accepted))), [""; 0]);
+    assert_eq!(show(&act(&mut controller, change(&accepted))), [""; 0]);
 
     for (plural, kind, reason, message) in [
         ("bars", "Foo", "KindConflict", "\"Foo\" is already in use"),
@@ -51,7 +51,7 @@ fn definitions_get_their_names() {
         if kind == "Foo" {
             second.set(&["spec", "names", "listKind"], "OtherList");
         }
-        let actions = controller.step(change(&second));
+        let actions = act(&mut controller, change(&second));
         assert_eq!(
             show(&actions),
             [format!(
@@ -65,7 +65,7 @@ fn definitions_get_their_names() {
 
     let mut short = definition("bazs", "Baz");
     short.set(&["spec", "names", "shortNames"], vec![Value::from("foo"), Value::from("bz")]);
-    let actions = controller.step(change(&short));
+    let actions = act(&mut controller, change(&short));
     let Action::Edit(_, Edit::AcceptNames(names, conditions)) = &actions[actions.len() - 1] else {
         panic!("an edit")
     };
@@ -105,10 +105,10 @@ fn definitions_are_emptied_before_they_go() {
         &mut custom_resources::CrdLifecycle::default(),
         vec![
             (change(&going), vec![&terminating("True:InstanceDeletionInProgress"), "empty foos.g.io"]),
-            (Event::Resync, vec![]),
             (report(&[("foos.g.io", 1)], &[]), vec!["later 5"]),
+            (Event::Resync, vec![]),
             (
-                Event::Emptied { namespace: "foos.g.io".to_owned(), report: Report::pending() },
+                Event::Due(Key::named("foos.g.io")),
                 vec![&terminating("True:InstanceDeletionInProgress"), "empty foos.g.io"],
             ),
             (report(&[], &["boom"]), vec![&terminating("True:InstanceDeletionFailed"), "later 5"]),
@@ -125,7 +125,7 @@ fn definitions_are_emptied_before_they_go() {
 }
 
 #[test]
-fn a_pending_status_is_written_once_and_holds_its_names() {
+fn a_name_is_accepted_for_only_one_of_the_crds_that_request_it() {
     let change = |object: Value| Event::Changed(crds(), Change::Applied(Box::new(object)));
     let accepted = |name: &str| {
         format!(
@@ -136,12 +136,11 @@ fn a_pending_status_is_written_once_and_holds_its_names() {
     check(
         &mut custom_resources::CrdLifecycle::default(),
         vec![
-            (change(definition("foos", "Foo")), vec![&accepted("foos")]),
-            (change(definition("bars", "Bar")), vec![&accepted("bars")]),
-            (change(definition("bazs", "Foo")), vec![rejected]),
-            (Event::Resync, vec![&accepted("bars"), rejected, &accepted("foos")]),
+            (change(definition("bars", "Foo")), vec![&accepted("bars")]),
+            (change(definition("bazs", "Foo")), vec![&accepted("bars"), rejected]),
+            (Event::Resync, vec![&accepted("bars"), rejected]),
             (
-                Event::Changed(crds(), Change::Deleted(Box::new(definition("foos", "Foo")))),
+                Event::Changed(crds(), Change::Deleted(Box::new(definition("bars", "Foo")))),
                 vec![&accepted("bazs")],
             ),
         ],

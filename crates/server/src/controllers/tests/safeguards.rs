@@ -20,7 +20,7 @@ impl<C: Controller> Controller for Behind<C> {
 
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
-            Event::Watching(_) => self.1.drain(..).flat_map(|event| self.0.step(event)).collect(),
+            Event::Watching(_) => self.1.drain(..).flat_map(|event| act(&mut self.0, event)).collect(),
             Event::OwnersChecked { .. } => self.0.step(event),
             _ => Vec::new(),
         }
@@ -123,7 +123,7 @@ fn a_namespace_is_emptied_only_after_the_delay() {
         vec![
             (reset("namespaces", &[terminating_namespace("a")]), vec!["later 5"]),
             (Event::Resync, vec![]),
-            (Event::Emptied { namespace: "a".to_owned(), report: Report::pending() }, vec!["empty a"]),
+            (Event::Due(Key::named("a")), vec!["empty a"]),
         ],
     );
 }
@@ -139,7 +139,10 @@ fn a_cycle_of_owners_is_deleted_in_the_foreground() {
         vec![
             (
                 applied("configmaps", &waiting("a/y", "x-uid!")),
-                vec!["configmaps a/y: -finalizer foregroundDeletion"],
+                vec![
+                    "configmaps a/y: -finalizer foregroundDeletion",
+                    "configmaps a/x: -finalizer foregroundDeletion",
+                ],
             ),
             // Without the cycle, y waits for x.
             (

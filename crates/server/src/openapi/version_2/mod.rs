@@ -3,26 +3,83 @@
 mod protobuf;
 mod schema;
 
+use std::sync::Arc;
+
 use serde_json::{Map, Value, json};
 
 use super::schemas::Components;
 use crate::discovery::version::MINOR_VERSION;
 
-pub(super) use protobuf::encode;
+/// An encoding of the v2 document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Json,
+    Protobuf,
+}
 
-/// Builds the v2 document from the paths and schemas of all v3 documents.
-pub(super) fn document(paths: Map<String, Value>, components: Components) -> Value {
+impl Format {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Json => "/openapi/v2 as JSON",
+            Self::Protobuf => "/openapi/v2 as protobuf",
+        }
+    }
+}
+
+/// The encoded members that some resources add to the document's `paths` and `definitions`.
+pub(crate) struct Part {
+    paths: Box<[u8]>,
+    definitions: Box<[u8]>,
+}
+
+impl Part {
+    /// Converts paths and schemas of OpenAPI v3, and encodes them.
+    pub(super) fn new(paths: Map<String, Value>, components: Components, format: Format) -> Self {
+        let paths = Map::from_iter(paths.into_iter().map(|(path, item)| (path, path_item(item))));
+        let definitions = Map::from_iter(components.into_iter().map(|(name, definition)| {
+            let definition = schema::definition(&name, definition);
+            (name, definition)
+        }));
+        let [paths, definitions] = match format {
+            Format::Json => [paths, definitions].map(json_members),
+            Format::Protobuf => [protobuf::paths(&paths), protobuf::definitions(&definitions)],
+        };
+        Self { paths: paths.into(), definitions: definitions.into() }
+    }
+}
+
+/// Encodes a JSON object without its braces.
+fn json_members(object: Map<String, Value>) -> Vec<u8> {
+    let json = Value::Object(object).to_string();
+    json.as_bytes()[1..json.len() - 1].to_vec()
+}
+
+/// Assembles the v2 document from parts in its format.
+pub(super) fn document(parts: &[Arc<Part>], format: Format) -> Vec<u8> {
+    let paths = Vec::from_iter(parts.iter().map(|part| &*part.paths));
+    let definitions = Vec::from_iter(parts.iter().map(|part| &*part.definitions));
+    if format == Format::Protobuf {
+        return protobuf::document(&head(), &paths, &definitions);
+    }
+
+    let mut json = head().to_string().into_bytes();
+    json.pop();
+    for (opening, members) in [(r#","paths":{"#, paths), (r#"},"definitions":{"#, definitions)] {
+        json.extend_from_slice(opening.as_bytes());
+        for (index, members) in members.into_iter().filter(|members| !members.is_empty()).enumerate() {
+            json.extend((0 < index).then_some(b','));
+            json.extend_from_slice(members);
+        }
+    }
+    json.extend_from_slice(b"}}");
+    json
+}
+
+/// Returns the v2 document without `paths` and `definitions`.
+fn head() -> Value {
     json!({
         "swagger": "2.0",
         "info": { "title": "Kubernetes", "version": MINOR_VERSION },
-        "paths": paths.into_iter().map(|(path, item)| (path, path_item(item))).collect::<Map<_, _>>(),
-        "definitions": components
-            .into_iter()
-            .map(|(name, definition)| {
-                let definition = schema::definition(&name, definition);
-                (name, definition)
-            })
-            .collect::<Map<_, _>>(),
         "securityDefinitions": {
             "BearerToken": {
                 "description": "Bearer Token authentication",
@@ -133,7 +190,8 @@ mod tests {
             },
         } });
         let paths = paths.as_object().expect("an object").clone();
-        let document = document(paths, Map::new());
+        let json = document(&[Part::new(paths, Map::new(), Format::Json).into()], Format::Json);
+        let document: Value = serde_json::from_slice(&json).expect("JSON");
         assert_eq!(
             document["paths"]["/a/{name}"],
             json!({

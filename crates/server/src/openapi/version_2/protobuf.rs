@@ -2,7 +2,7 @@
 //! (github.com/google/gnostic-models).
 
 use prost::encoding::{WireType, encode_key, encode_varint};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// How a member of the OpenAPI v2 document is encoded as a protobuf field.
 #[derive(Clone, Copy)]
@@ -40,8 +40,6 @@ static DOCUMENT: Message = Message {
     members: &[
         ("swagger", 1, Shape::Text),
         ("info", 2, Shape::One(&INFO)),
-        ("paths", 8, Shape::NamedAs(2, &PATH_ITEM)),
-        ("definitions", 9, Shape::Named(&SCHEMA)),
         ("security", 12, Shape::List(&REQUIREMENT)),
         ("securityDefinitions", 13, Shape::NamedAs(1, &SECURITY)),
     ],
@@ -151,10 +149,34 @@ static SCHEMA: Message = Message {
     extension: Some(31),
 };
 
-/// Encodes the OpenAPI v2 document as protobuf.
-pub(crate) fn encode(document: &Value) -> Vec<u8> {
+/// Encodes the OpenAPI v2 document from its `head`, and from results of [`paths`] and [`definitions`].
+pub(super) fn document(head: &Value, paths: &[&[u8]], definitions: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::new();
-    DOCUMENT.write(document, &mut out);
+    DOCUMENT.write(head, &mut out);
+    for (number, parts) in [(8, paths), (9, definitions)] {
+        encode_key(number, WireType::LengthDelimited, &mut out);
+        encode_varint(parts.iter().map(|part| part.len() as u64).sum(), &mut out);
+        parts.iter().for_each(|part| out.extend_from_slice(part));
+    }
+    out
+}
+
+/// Encodes some members of the document's `paths`.
+pub(super) fn paths(members: &Map<String, Value>) -> Vec<u8> {
+    pairs(2, &PATH_ITEM, members)
+}
+
+/// Encodes some members of the document's `definitions`.
+pub(super) fn definitions(members: &Map<String, Value>) -> Vec<u8> {
+    pairs(1, &SCHEMA, members)
+}
+
+/// Encodes each member as a pair of its name and a message, in the repeated field `number`.
+fn pairs(number: u32, message: &Message, members: &Map<String, Value>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (name, value) in members {
+        put_named(number, name, &mut out, |out| nested(2, out, |out| message.write(value, out)));
+    }
     out
 }
 
@@ -204,11 +226,13 @@ impl Shape {
             }
             // A JSON object becomes a wrapper with one pair of name and message for each member.
             Self::Named(message) => Self::NamedAs(1, message).write(number, value, out),
-            Self::NamedAs(inner, message) => nested(number, out, |out| {
-                for (name, value) in value.as_object().into_iter().flatten() {
-                    put_named(inner, name, out, |out| nested(2, out, |out| message.write(value, out)));
-                }
-            }),
+            Self::NamedAs(inner, message) => {
+                put(
+                    number,
+                    &value.as_object().map(|members| pairs(inner, message, members)).unwrap_or_default(),
+                    out,
+                );
+            }
             // The message is nested in one `oneof` wrapper for each field number in the list.
             Self::Within(&[], message) => nested(number, out, |out| message.write(value, out)),
             Self::Within([first, rest @ ..], message) => {

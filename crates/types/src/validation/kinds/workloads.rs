@@ -117,7 +117,10 @@ pub(super) const KINDS: &[KindRules] = &[
     KindRules {
         kind: "Job",
         prepare_create: select_own_pods,
-        validate: |object, errors| job(object, &["spec"], true, errors),
+        validate: |object, errors| {
+            generated_labels(object, errors);
+            job(object, &["spec"], true, errors);
+        },
         validate_update: |new, old, errors| {
             job(new, &["spec"], true, errors);
             unchanged_selector(new, old, errors);
@@ -386,7 +389,6 @@ fn select_own_pods(job: &mut Value) {
     let name = job.name().to_owned();
     let uid = job.uid().to_owned();
     let template = template_labels(job);
-    let shares_template_labels = job.labels() == &template;
 
     for (key, value) in [
         ("controller-uid", &uid),
@@ -394,19 +396,37 @@ fn select_own_pods(job: &mut Value) {
         ("batch.kubernetes.io/controller-uid", &uid),
         ("batch.kubernetes.io/job-name", &name),
     ] {
-        if template.contains_key(key) {
-            // An existing label is kept, even if it is wrong. Validation notices that only if the selector uses it.
-            continue;
-        }
-        job.set(&["spec", "template", "metadata", "labels", key], value.as_str());
-        if shares_template_labels {
-            job.set(&["metadata", "labels", key], value.as_str());
+        // An existing label is kept, and validation rejects it if it is wrong.
+        if !template.contains_key(key) {
+            job.set(&["spec", "template", "metadata", "labels", key], value.as_str());
         }
     }
 
     let own = ["spec", "selector", "matchLabels", "batch.kubernetes.io/controller-uid"];
     if job.at(&own).is_none() {
         job.set(&own, uid);
+    }
+}
+
+/// Checks that the template of a new Job has the labels of [`select_own_pods`], unless `manualSelector` is set.
+fn generated_labels(job: &Value, errors: &mut FieldErrors) {
+    if job.at(&["spec", "manualSelector"]).and_then(Value::as_bool) == Some(true) {
+        return;
+    }
+    let path = ["spec", "template", "metadata", "labels"];
+    for (key, expected) in [
+        ("controller-uid", job.uid()),
+        ("job-name", job.name()),
+        ("batch.kubernetes.io/controller-uid", job.uid()),
+        ("batch.kubernetes.io/job-name", job.name()),
+    ] {
+        if let Some(labels) = job.at(&path).filter(|labels| labels.str_at(&[key]) != expected) {
+            errors.push(FieldError::invalid(
+                &Path::of(&path).key(key),
+                labels,
+                format!("must be '{expected}'"),
+            ));
+        }
     }
 }
 

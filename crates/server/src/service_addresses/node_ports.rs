@@ -1,0 +1,180 @@
+//! Allocates the node ports of Services.
+//!
+//! The stored Services are the record of which ports are in use. A write locks each new port, checks that no Service
+//! has it, and unlocks it after its own Service is stored. A lock is a Lease in `kube-system`, so it also excludes
+//! other servers. The store deletes the lock of an interrupted write.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use coffer_auth::ports::GroupResource;
+use coffer_store::registry::{Preconditions, Predicate, Stored};
+use coffer_types::meta::Meta as _;
+use coffer_types::validation::field::{FieldError, Path, to_status};
+use coffer_types::{Status, Value, random};
+
+use super::{AlwaysDelete, is_same_service, list, random_number};
+use crate::handlers::write::Scope;
+use crate::state::Server;
+
+/// The cached field of a Service that lists its node ports. No field selector can use it.
+pub(crate) const NODE_PORTS_FIELD: &str = "nodePorts";
+
+/// The range of node ports, which is upstream's default.
+const RANGE: RangeInclusive<i64> = 30_000..=32_767;
+const LOCK_NAMESPACE: &str = "kube-system";
+/// The lifetime of a lock, which exceeds the deadline of a write.
+const LOCK_SECONDS: u64 = 60;
+
+/// Returns the node port of an entry of `spec.ports`, unless it is absent or zero.
+pub(super) fn node_port(port: &Value) -> Option<i64> {
+    port.get("nodePort")?.as_i64().filter(|number| *number != 0)
+}
+
+fn node_ports(service: &Value) -> BTreeSet<i64> {
+    service.items_at(&["spec", "ports"]).iter().filter_map(node_port).collect()
+}
+
+/// Returns the value of [`NODE_PORTS_FIELD`], in which a comma follows each port.
+pub(crate) fn node_ports_field(service: &Value) -> String {
+    node_ports(service).iter().flat_map(|port| [port.to_string(), ",".to_owned()]).collect()
+}
+
+/// Validates the node ports that a Service has chosen, and allocates a random free one to each port without one. The
+/// ports that are new since `old` are added to `locks`.
+pub(super) async fn allocate(
+    scope: &Scope<'_>,
+    service: &mut Value,
+    old: Option<&Value>,
+    locks: &mut Vec<Lock>,
+) -> Result<(), Status> {
+    let mut own = old.map(node_ports).unwrap_or_default();
+    let mut missing = Vec::new();
+    for (index, port) in service.items_at(&["spec", "ports"]).iter().enumerate() {
+        let fault = match node_port(port) {
+            None => {
+                missing.push(index);
+                continue;
+            }
+            Some(port) if !own.insert(port) => continue,
+            Some(port) if !RANGE.contains(&port) => {
+                "provided port is not in the valid range. The range of valid ports is 30000-32767"
+            }
+            Some(port) if try_lock(scope, service, port, locks).await? => continue,
+            Some(_) => "provided port is already allocated",
+        };
+        let path = Path::of(&["spec", "ports"]).index(index).child("nodePort");
+        let error = FieldError::invalid(&path, node_port(port).unwrap_or_default(), fault);
+        return Err(to_status("", "Service", service.name(), &[error]));
+    }
+
+    for index in missing {
+        let port = lock_any(scope, service, &own, locks).await?;
+        own.insert(port);
+        let ports =
+            service.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
+        if let Some(entry) = ports.and_then(|ports| ports.get_mut(index)) {
+            entry.set(&["nodePort"], port);
+        }
+    }
+    Ok(())
+}
+
+/// Locks a random free port that is not among `own`.
+async fn lock_any(
+    scope: &Scope<'_>,
+    service: &Value,
+    own: &BTreeSet<i64>,
+    locks: &mut Vec<Lock>,
+) -> Result<i64, Status> {
+    let count = RANGE.end() - RANGE.start() + 1;
+    let start = i64::from(random_number(scope)?);
+    // The used ports are listed only once a random one has turned out to be among them.
+    let mut used: Option<BTreeSet<i64>> = None;
+    for port in (0..count).map(|offset| RANGE.start() + (start + offset) % count) {
+        if own.contains(&port) || used.as_ref().is_some_and(|used| used.contains(&port)) {
+            continue;
+        }
+        if try_lock(scope, service, port, locks).await? {
+            return Ok(port);
+        }
+        if used.is_none() {
+            let services = list(scope.resource, HasPort(",".to_owned())).await?;
+            let fields = services.iter().filter_map(|service| service.field(NODE_PORTS_FIELD));
+            used = Some(
+                fields.flat_map(|field| field.split(',')).filter_map(|port| port.parse().ok()).collect(),
+            );
+        }
+    }
+    Err(Status::internal("failed to allocate a nodePort: range is full"))
+}
+
+/// Selects the Services whose [`NODE_PORTS_FIELD`] contains this string.
+struct HasPort(String);
+
+impl Predicate for HasPort {
+    fn is_everything(&self) -> bool {
+        false
+    }
+
+    fn matches(&self, service: &Stored) -> bool {
+        service.field(NODE_PORTS_FIELD).is_some_and(|ports| ports.contains(&self.0))
+    }
+}
+
+/// Locks a port, and returns whether it is free. A dry run locks nothing.
+async fn try_lock(
+    scope: &Scope<'_>,
+    service: &Value,
+    port: i64,
+    locks: &mut Vec<Lock>,
+) -> Result<bool, Status> {
+    if !scope.options.dry_run {
+        match Lock::take(scope.server, port).await {
+            Ok(lock) => locks.push(lock),
+            Err(status) if status.reason == "AlreadyExists" => return Ok(false),
+            Err(status) => return Err(status),
+        }
+    }
+    let holders = list(scope.resource, HasPort(format!("{port},"))).await?;
+    Ok(holders.iter().all(|holder| is_same_service(scope, service, holder)))
+}
+
+/// The lock of one node port.
+#[derive(Debug)]
+pub(super) struct Lock {
+    name: String,
+    uid: String,
+}
+
+fn leases() -> GroupResource {
+    GroupResource::new("coordination.k8s.io", "leases")
+}
+
+impl Lock {
+    /// Takes the lock, or fails with `AlreadyExists` if another write has it.
+    async fn take(server: &Server, port: i64) -> Result<Self, Status> {
+        let leases =
+            server.resources.preferred(&leases()).ok_or_else(|| Status::internal("no resource of leases"))?;
+        let name = format!("coffer-node-port-{port}");
+        let uid = random::uuid(&*server.random).map_err(Status::internal)?;
+
+        let mut lease = Value::object();
+        lease.set_type("coordination.k8s.io/v1", "Lease");
+        lease.set_meta_str("namespace", LOCK_NAMESPACE);
+        lease.set_meta_str("name", &name);
+        lease.set_meta_str("uid", &uid);
+        lease.set_meta_str("creationTimestamp", &coffer_types::time::rfc3339(server.clock.now()));
+        leases.registry()?.create(LOCK_NAMESPACE, &name, &lease, LOCK_SECONDS).await?;
+        Ok(Self { name, uid })
+    }
+
+    pub(super) async fn release(self, server: &Server) {
+        let Some(leases) = server.resources.preferred(&leases()) else { return };
+        let Ok(registry) = leases.registry() else { return };
+        let own = Preconditions { uid: Some(self.uid), resource_version: None };
+        if let Err(error) = registry.delete(LOCK_NAMESPACE, &self.name, &own, &mut AlwaysDelete).await {
+            tracing::warn!(lease = self.name, %error, "a node port stays locked for a minute");
+        }
+    }
+}

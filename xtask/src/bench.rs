@@ -53,6 +53,12 @@ pub(crate) fn custom(objects: NonZeroU32) -> anyhow::Result<()> {
     measure_process("custom", &[objects])
 }
 
+/// Every verb, subresource, document and controller, compared with kube-apiserver and its controller manager.
+pub(crate) fn width(seed: NonZeroU32) -> anyhow::Result<()> {
+    install(&["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"])?;
+    measure_process("width", &[seed])
+}
+
 /// Writes under many policies beside kube-apiserver, and hostile rules on each path that evaluates CEL.
 pub(crate) fn admission() -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;

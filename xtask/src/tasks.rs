@@ -265,6 +265,12 @@ pub(crate) enum Bench {
         #[arg(default_value = "10000")]
         objects: NonZeroU32,
     },
+    /// Compare every verb, subresource, document and controller, at two sizes
+    Width {
+        /// The seed of the generated objects
+        #[arg(default_value = "1")]
+        seed: NonZeroU32,
+    },
     /// Compare a tenant's reads under many bindings and a cached webhook
     Authorization {
         /// The number of bindings
@@ -404,6 +410,7 @@ impl Bench {
             Self::Node { pods } => node::bench(pods),
             Self::Clients => bench::clients(),
             Self::Custom { objects } => bench::custom(objects),
+            Self::Width { seed } => bench::width(seed),
             Self::Authorization { bindings } => bench::authorization(bindings),
             Self::Transform => bench::transform(),
             Self::Template => templates::bench(),

@@ -59,6 +59,7 @@ fn active() -> FakeApi {
                    apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds{status=\"success\"} 1\n";
     let mut pages = json!({
         "/version": {"gitVersion": "v1.37.2"}, "/apis": {"groups": []}, "/metrics": metrics,
+        "/readyz": "[+]kms-providers ok",
         "/livez": "[+]poststarthook/start-informers ok", "/api/v1/namespaces/kube-public": {},
         NODES: {"items": [{"metadata": {"name": "cp-1"}, "status": {"addresses": [{"address": "10.0.0.1"}]}}]},
         PODS: {"items": [{"metadata": {"name": "kube-apiserver-cp-1"}, "spec": {"containers": [container]}}]},

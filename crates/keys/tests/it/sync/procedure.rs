@@ -36,7 +36,7 @@ impl Apis {
 /// An API server that only stores objects. A patch replaces the top-level fields that it has.
 #[derive(Clone, Default)]
 pub(super) struct Objects {
-    /// The objects by their paths. A number stands for an error with that status.
+    /// The objects by their paths. A number stands for an error with that status, and a string for a page of checks.
     by_path: Arc<Mutex<BTreeMap<String, Json>>>,
     /// How often the Secret `token` was requested, which shows how many comparisons have run.
     token_requests: Arc<Mutex<usize>>,
@@ -85,18 +85,16 @@ impl Objects {
 
         let missing = json!({"status": "Failure", "code": 404, "reason": "NotFound", "message": "missing"});
         let (code, body) = match found {
-            None => (404, missing),
+            None => (404, missing.to_string()),
+            Some(Json::String(checks)) => (if checks.contains("[-]") { 500 } else { 200 }, checks),
             Some(Json::Number(code)) => {
                 let status =
                     json!({"status": "Failure", "code": code, "reason": "Rejected", "message": "rejected"});
-                (code.as_u64().expect("a status") as u16, status)
+                (code.as_u64().expect("a status") as u16, status.to_string())
             }
-            Some(object) => (200, object),
+            Some(object) => (200, object.to_string()),
         };
-        Ok(http::Response::builder()
-            .status(code)
-            .body(body.to_string().into_bytes().into())
-            .expect("a response"))
+        Ok(http::Response::builder().status(code).body(body.into_bytes().into()).expect("a response"))
     }
 
     pub(super) fn api(&self) -> Api {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use coffer_crypto::kms::wire::EncryptedObject;
+use coffer_keys::Health;
 use coffer_keys::pair::{KmsReport, Reason, StandbyReport};
 use coffer_keys::sync::procedure::{Entry, Failover, Run, Stopped};
 use coffer_keys::sync::{Standby, check};
-use coffer_types::time::{Clock as _, rfc3339};
+use coffer_types::time::{Clock, Sleep, Timestamp, rfc3339};
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::{Value as Json, json};
@@ -18,7 +19,34 @@ use super::*;
 const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
 const PROBE: &str = "/api/v1/namespaces/kube-system/secrets/coffer-kms-probe";
 const LATE: &str = "/api/v1/namespaces/shop/secrets/late";
-const KMS_CHECK: &str = "/readyz/kms-providers";
+const KMS_CHECK: &str = "/readyz";
+const KMS_UP: &str = "[+]kms-providers ok";
+const KMS_DOWN: &str = "[-]kms-providers failed: reason withheld";
+
+/// The system's clock, on which the 20 seconds of a server's cached check pass at once. The check then has this result.
+struct ExpiringCheck {
+    system: SystemClock,
+    standby: Objects,
+    next: Option<Json>,
+}
+
+impl Clock for ExpiringCheck {
+    fn now(&self) -> Timestamp {
+        self.system.now()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.system.monotonic()
+    }
+
+    fn sleep(&self, duration: Duration) -> Sleep {
+        if duration != Duration::from_secs(20) {
+            return self.system.sleep(duration);
+        }
+        self.next.iter().for_each(|check| self.standby.put(KMS_CHECK, check.clone()));
+        Box::pin(std::future::ready(()))
+    }
+}
 
 /// A stored value that the KMS v2 provider `shared` has encrypted under this key ID.
 fn under_kms_key(key_id: &str) -> Vec<u8> {
@@ -40,7 +68,7 @@ async fn after_a_kms_rotation() -> (Pair, Apis) {
     for name in ["early", "newest"] {
         apis.standby.put(&format!("/api/v1/namespaces/shop/secrets/{name}"), json!({}));
     }
-    apis.standby.put(KMS_CHECK, json!({}));
+    apis.standby.put(KMS_CHECK, json!(KMS_UP));
     let running = pair.synced().await;
     running.task.abort();
     running.task.await.expect_err("stopped");
@@ -57,7 +85,12 @@ async fn fail_over(failover: Failover) -> (Result<(), Stopped>, String) {
 }
 
 fn planned(pair: &Pair, apis: &Apis) -> Failover {
-    Failover::planned(apis.sites(), pair.link(), pair.rules.clone())
+    planned_with_check(pair, apis, None)
+}
+
+fn planned_with_check(pair: &Pair, apis: &Apis, next: Option<Json>) -> Failover {
+    let clock = Arc::new(ExpiringCheck { system: SystemClock::new(), standby: apis.standby.clone(), next });
+    Failover::planned(apis.sites(), Link { clock, ..pair.link() }, pair.rules.clone())
 }
 
 async fn unplanned(apis: &Apis) -> Failover {
@@ -91,14 +124,18 @@ fn reported_reason(active: &Objects) -> Option<Option<Reason>> {
 async fn a_check_and_a_planned_failover_need_the_standby_to_read_a_value_under_each_key() {
     const UNREADABLE: &str =
         r#"cannot read the Secret shop/late, which is under kms v2 key "shared" with the key ID "two""#;
-    for (response, passes, shown) in
-        [(json!({}), true, ""), (json!(500), false, UNREADABLE), (json!(403), true, "was not checked")]
-    {
+    for (response, health, shown) in [
+        (json!({}), Health::Healthy, ""),
+        (json!(500), Health::Failed, UNREADABLE),
+        (json!(403), Health::Unknown, "was not checked"),
+    ] {
+        let passes = health == Health::Healthy;
         let (pair, apis) = after_a_kms_rotation().await;
         apis.standby.put(LATE, response);
         let found = check(&pair.link(), &pair.rules, Some(&apis.standby.api()), Duration::ZERO).await;
         let found = found.expect("compared");
-        assert_eq!((found.consistent, found.undecryptable.count), (passes, usize::from(!passes)), "{found}");
+        let undecryptable = usize::from(health == Health::Failed);
+        assert_eq!((found.health(), found.undecryptable.count), (health, undecryptable), "{found}");
         assert!(found.to_string().contains(shown), "{found}");
         assert_eq!(found.to_string().contains("not checked"), shown.contains("not checked"), "{found}");
 
@@ -115,22 +152,34 @@ async fn a_check_and_a_planned_failover_need_the_standby_to_read_a_value_under_e
 #[tokio::test]
 async fn a_standby_that_reads_only_with_cached_data_keys_is_promoted_only_without_the_active() {
     const DOWN: &str = "KMS does not work";
-    for (code, passes, shown) in [(500, false, DOWN), (403, true, "not checked"), (404, true, "not checked")]
-    {
+    for (response, health, shown) in [
+        (json!(KMS_DOWN), Health::Failed, DOWN),
+        (json!(403), Health::Unknown, "not checked"),
+        (json!(404), Health::Unknown, "not checked"),
+    ] {
         let (pair, apis) = after_a_kms_rotation().await;
         apis.standby.put(LATE, json!({}));
-        apis.standby.put(KMS_CHECK, json!(code));
+        apis.standby.put(KMS_CHECK, response);
         let found = check(&pair.link(), &pair.rules, Some(&apis.standby.api()), Duration::ZERO).await;
         let found = found.expect("compared");
-        assert!(found.consistent == passes && found.to_string().contains(shown), "{found}");
+        assert!(found.health() == health && found.to_string().contains(shown), "{found}");
 
         let (result, _) = fail_over(planned(&pair, &apis)).await;
-        assert_eq!([result.is_ok(), apis.active.get(MARKER).is_some()], [passes; 2], "{result:?}");
-        if !passes {
-            let (result, notes) = fail_over(unplanned(&apis).await).await;
-            assert!(result.is_ok() && notes.contains(DOWN), "{result:?} {notes}");
-        }
+        assert_eq!([result.is_ok(), apis.active.get(MARKER).is_some()], [false; 2], "{result:?}");
+
+        let (result, notes) = fail_over(unplanned(&apis).await).await;
+        assert!(result.is_ok() && notes.contains(DOWN) == (shown == DOWN), "{result:?} {notes}");
     }
+}
+
+#[tokio::test]
+async fn a_cached_check_of_the_kms_promotes_no_standby() {
+    let (pair, apis) = after_a_kms_rotation().await;
+    apis.standby.put(LATE, json!({}));
+
+    let (result, _) = fail_over(planned_with_check(&pair, &apis, Some(json!(KMS_DOWN)))).await;
+    assert!(matches!(result, Err(Stopped::Refused { .. })), "{result:?}");
+    assert!(apis.active.get(MARKER).is_none());
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use coffer_types::time::Timestamp;
 use serde::Serialize;
 
 use crate::exit::Exit;
+use crate::notices::Doubt;
 
 /// How many seconds a due rotation may take to begin before it counts as overdue.
 const GRACE_SECONDS: i64 = 300;
@@ -47,19 +48,24 @@ impl Item {
     pub(super) fn new(
         ObjectKey { namespace, name }: ObjectKey,
         status: Status,
-        is_operator_stopped: bool,
+        doubt: Option<Doubt>,
         now: Timestamp,
     ) -> Self {
         let is_ready = status.holding("Ready").is_some();
         let is_late = status.next.is_some_and(|next| next.as_second() + GRACE_SECONDS < now.as_second());
         let overdue = is_late && is_ready && !status.is_paused();
-        let state = match () {
-            () if overdue || status.needs_person() => State::Stalled,
-            () if status.is_paused() => State::Paused,
-            () if is_operator_stopped => State::Unknown,
-            () if is_ready => State::Ready,
-            () if status.holding("Reconciling").is_some() => State::InProgress,
-            () => State::Unknown,
+        let state = if overdue || status.needs_person() {
+            State::Stalled
+        } else if status.is_paused() {
+            State::Paused
+        } else if doubt.is_some_and(Doubt::is_certain) {
+            State::Unknown
+        } else if is_ready {
+            State::Ready
+        } else if status.holding("Reconciling").is_some() {
+            State::InProgress
+        } else {
+            State::Unknown
         };
         Self { metadata: Name { namespace, name }, status, overdue, state, cause: String::new() }
     }

@@ -75,8 +75,8 @@ pub(crate) async fn read(server: &Server, namespace: &str) -> Result<(List<Item>
     let mut items = Vec::new();
     for (key, status) in found {
         let cause = cause(server, &key, &status, owners.get(&key)).await.unwrap_or_default();
-        let is_operator_stopped = Doubt::of(evidence.as_ref(), &key.namespace).is_some_and(Doubt::is_certain);
-        items.push(Item { cause, ..Item::new(key, status, is_operator_stopped, now) });
+        let doubt = Doubt::of(evidence.as_ref(), &key.namespace);
+        items.push(Item { cause, ..Item::new(key, status, doubt, now) });
     }
     Ok((List { items }, Doubt::of(evidence.as_ref(), namespace)))
 }

@@ -30,7 +30,7 @@ use serde_json::{Value as Json, json};
 
 use self::flags::Rotate;
 use self::item::Item;
-use self::output as print;
+use self::output::{self as print, Detail};
 pub(crate) use self::plan::Plan;
 use self::subject::Subject;
 pub(crate) use self::untested::Untested;
@@ -98,16 +98,18 @@ pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     subject.is_dry_run = flags.dry_run;
     subject.is_emergency = flags.emergency;
 
+    let detail = match global.verbose {
+        _ if flags.status && !flags.wait => Detail::Report,
+        0 => Detail::Workloads,
+        _ => Detail::Steps,
+    };
+
     // Send the request, and watch the rotation until it has an outcome or the time is up. A dry run has no `follower`
     // of its progress. The watch outlives `work`, so that its last progress can be reported after a timeout or error.
     let mut watch = None;
     let work = async {
         let Some(follower) = request(global, flags, &subject).await? else { return Ok(None) };
-        watch
-            .insert(Watch::new(&subject, follower, !flags.status || flags.wait, 0 < global.verbose))
-            .run()
-            .await
-            .map(Some)
+        watch.insert(Watch::new(&subject, follower, detail)).run().await.map(Some)
     };
     let result = tokio::select! {
         result = work => Some(result),
@@ -138,7 +140,7 @@ async fn confirm_ready(global: &Global, subject: &Subject, record: &Rotation) ->
         Doubt::find(&subject.server, &subject.object.key.namespace).await.inspect(|it| it.print(global));
     let now = subject.clock.now();
     let status = rotation_status::of(&subject.object, record, now);
-    let item = Item::new(subject.object.key.clone(), status, doubt.is_some_and(Doubt::is_certain), now);
+    let item = Item::new(subject.object.key.clone(), status, doubt, now);
     match item.state {
         _ if item.overdue => Err(Failure::problem(item::OVERDUE)),
         item::State::Unknown => Ok(Exit::Undetermined),

@@ -9,7 +9,7 @@ use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 
 use super::leftovers;
-use super::output::Display;
+use super::output::{Detail, Display};
 use super::subject::{POLL_INTERVAL, Subject};
 use crate::exit::{Exit, Failure};
 use crate::print::say;
@@ -38,13 +38,13 @@ pub(super) struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
-    pub(super) fn new(subject: &'a Subject, follower: Follower, shows_steps: bool, is_verbose: bool) -> Self {
+    pub(super) fn new(subject: &'a Subject, follower: Follower, detail: Detail) -> Self {
         let now = subject.clock.monotonic();
         Self {
             subject,
             follower,
-            shows_steps,
-            display: Display::new(is_verbose),
+            shows_steps: detail != Detail::Report,
+            display: Display::new(detail),
             reported: BTreeSet::new(),
             began: now,
             entered: now,

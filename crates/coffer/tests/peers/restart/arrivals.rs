@@ -180,7 +180,11 @@ pub(super) fn only_the_first_of_eight_workloads_serves_the_probation(ns: &Namesp
     let status = || ns.paste(&format!("coffer restart -n {} --status", ns.name));
     assert_eq!(status().code, 0);
     let mut writes = ns.get("secrets/coffer-restart")["metadata"]["managedFields"].take();
-    writes.as_array_mut().into_iter().flatten().for_each(|it| it["time"] = "2020-01-01T00:00:00Z".into());
+    for (number, write) in writes.as_array_mut().into_iter().flatten().enumerate() {
+        // The server ignores a change of the times alone.
+        write["manager"] = format!("earlier-{number}").into();
+        write["time"] = "2020-01-01T00:00:00Z".into();
+    }
     ns.patch("secrets/coffer-restart", &json!({"metadata": {"managedFields": writes}}));
     let output = status();
     assert!(output.code == 4 && output.stdout.contains("No command or restarter has acted"), "{output:?}");

@@ -122,7 +122,7 @@ pub(super) fn a_key_that_a_later_source_overrides_is_unused(ns: &Namespace<'_>) 
     next_second();
     ns.rotate("db");
 
-    ns.expect("trace db --wait --timeout=1m", 0, &["unused"]);
+    ns.expect("trace db --wait", 0, &["unused"]);
     ns.rotate("later");
     ns.expect("trace later --files-read-once", 1, &["holds an older value"]);
 }

@@ -19,6 +19,20 @@ use super::{Plan, Untested};
 
 /// How long a further step of a workload's restart has to last before it gets a line.
 const LASTING: Duration = Duration::from_secs(60);
+/// How long a stale workload may wait for its restart before it gets a line for that.
+const UNSTARTED: Duration = Duration::from_secs(10);
+
+/// How much of a rotation's progress is printed.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// Only the report at the end.
+    Report,
+    /// Each stage, and each restarted workload.
+    #[default]
+    Workloads,
+    /// Also each step of a restart.
+    Steps,
+}
 
 /// Formats the output of a dry run: the steps that the rotation would take, and its consumers.
 pub(crate) fn plan(plan: &Plan) -> String {
@@ -185,17 +199,16 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
 pub(crate) struct Display {
     stage: Stage,
     obstacle: String,
-    /// Whether each step of a restart gets a line, instead of each workload.
-    is_verbose: bool,
+    detail: Detail,
     /// The workloads that have a line.
     workloads: BTreeSet<String>,
-    /// Since when the present obstacle has been left out, in monotonic time.
-    omitted_at: Option<Duration>,
+    /// The monotonic time at which the present obstacle gets the line that was left out.
+    omitted_until: Option<Duration>,
 }
 
 impl Display {
-    pub(crate) fn new(is_verbose: bool) -> Self {
-        Self { is_verbose, ..Self::default() }
+    pub(crate) fn new(detail: Detail) -> Self {
+        Self { detail, ..Self::default() }
     }
 
     /// Returns the lines for what has changed in the rotation since the last call. `is_early` says that its stage has
@@ -214,17 +227,20 @@ impl Display {
     /// Like [`Self::waiting`], but a workload that is being restarted gets a second line only for a step that lasts.
     fn step(&mut self, obstacle: &str, now: Duration) -> Option<String> {
         let Some(line) = self.waiting(obstacle) else {
-            let has_lasted = self.omitted_at.take_if(|since| *since + LASTING <= now).is_some();
+            let has_lasted = self.omitted_until.take_if(|until| *until <= now).is_some();
             return (has_lasted && !obstacle.is_empty()).then(|| self.line(obstacle));
         };
 
-        // The obstacle of a restart starts with its workload's `KIND/NAME`.
-        let workload = obstacle.split([' ', ':']).next().filter(|it| it.contains('/'));
-        let is_repeated = self.stage == Stage::Rolling
-            && !self.is_verbose
-            && workload.is_some_and(|it| !self.workloads.insert(it.to_owned()));
-        self.omitted_at = is_repeated.then_some(now);
-        (!is_repeated).then_some(line)
+        // The record has only the obstacle's sentence, so its first word decides when the line appears, and nothing else.
+        // A step of a restart starts with `KIND/NAME:`, and a workload that waits for one with `KIND/NAME`.
+        let workload = obstacle.split(' ').next().filter(|it| it.contains('/'));
+        let delay = match workload.filter(|_| self.stage == Stage::Rolling && self.detail != Detail::Steps) {
+            Some(name) if name.ends_with(':') => (!self.workloads.insert(name.to_owned())).then_some(LASTING),
+            Some(_) => Some(UNSTARTED),
+            None => None,
+        };
+        self.omitted_until = delay.map(|it| now + it);
+        delay.is_none().then_some(line)
     }
 
     fn line(&self, obstacle: &str) -> String {
@@ -570,9 +586,13 @@ mod tests {
             (100, "Deployment/api: a disruption budget denies the eviction"),
             (101, "Deployment/api: a disruption budget denies the eviction"),
             (200, "Deployment/api: a disruption budget denies the eviction"),
+            (210, "Pod/bare holds an older value"),
+            (220, "Pod/bare holds an older value"),
         ];
-        for (is_verbose, expected) in [(false, vec![0, 40, 101]), (true, vec![0, 1, 2, 40, 41])] {
-            let mut display = Display { stage: Stage::Rolling, ..Display::new(is_verbose) };
+        for (detail, expected) in
+            [(Detail::Workloads, vec![1, 40, 101, 220]), (Detail::Steps, vec![0, 1, 2, 40, 41, 210])]
+        {
+            let mut display = Display { stage: Stage::Rolling, ..Display::new(detail) };
             let shown =
                 steps.iter().filter(|(time, step)| display.step(step, Duration::from_secs(*time)).is_some());
             assert_eq!(Vec::from_iter(shown.map(|(time, _)| *time)), expected);

@@ -43,6 +43,8 @@ pub struct Request<'a> {
     pub connection_flags: String,
     /// Whether to test the webhook, with the dry run of a write.
     pub tests_webhook: bool,
+    /// Whether to find out when each store was last checked, for which the API server scans its events.
+    pub dates_store_checks: bool,
 }
 
 /// Checks the installation in the cluster of `client`.
@@ -50,6 +52,9 @@ pub async fn installation(client: &Client, request: Request<'_>, clock: &dyn Clo
     let mut observed = Observed::read(client, request.namespace, request.connection_flags, clock).await?;
     if request.tests_webhook && observed.crds.has_required() {
         observed.webhook = Some(webhook::observe(client).await);
+    }
+    if request.dates_store_checks {
+        observed.store_checks = store_checks::read(client, request.namespace).await;
     }
     Ok(evaluate(&observed))
 }

@@ -103,7 +103,7 @@ impl Observed {
             cluster_stores: cluster_stores.map(Stores::from_iter),
             external_secrets,
             held: list(client, &held::STATES, namespace, held::of).await.unwrap_or_default(),
-            store_checks: crate::store_checks::read(client, namespace).await,
+            store_checks: BTreeMap::new(),
         })
     }
 

@@ -168,14 +168,25 @@ pub(super) struct StoreRow {
     pub(super) name: String,
     pub(super) provider: String,
     pub(super) severity: Severity,
-    /// `ready`, `not ready` or `no status`.
-    pub(super) state: &'static str,
+    pub(super) state: StoreState,
     /// When the operator has last checked it, in RFC 3339, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) checked: String,
     /// The message of its Ready condition, or "".
     pub(super) message: String,
     /// How many of the checked ExternalSecrets refer to the store.
     pub(super) external_secrets: usize,
+}
+
+/// What the Ready condition of a store says.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(super) enum StoreState {
+    #[serde(rename = "ready")]
+    Ready,
+    #[serde(rename = "not ready")]
+    NotReady,
+    #[serde(rename = "no status")]
+    NoStatus,
 }
 
 impl Report {

@@ -8,7 +8,7 @@ use coffer_runtime::api::ApiError;
 use coffer_types::time::rfc3339;
 
 use crate::observe::{Observed, ObservedStore};
-use crate::report::{Finding, Part, Severity, StoreRow};
+use crate::report::{Finding, Part, Severity, StoreRow, StoreState};
 
 pub(crate) const CHECK_OPERATOR: &str = "check that the operator runs, and that its --namespace (scopedNamespace in the chart) does not exclude this one";
 
@@ -39,9 +39,9 @@ pub(super) fn rows(observed: &Observed) -> Vec<StoreRow> {
         provider: store.provider.as_ref().map(|(name, _)| name.clone()).unwrap_or_default(),
         severity: problem(observed, found, &users).map_or(Severity::Ok, |finding| finding.severity),
         state: match Condition::ready(&store.conditions) {
-            Some(ready) if ready.holds() => "ready",
-            Some(_) => "not ready",
-            None => "no status",
+            Some(ready) if ready.holds() => StoreState::Ready,
+            Some(_) => StoreState::NotReady,
+            None => StoreState::NoStatus,
         },
         checked: observed.store_checks.get(&store.uid).copied().map(rfc3339).unwrap_or_default(),
         message: Condition::ready(&store.conditions).map(|it| it.message.clone()).unwrap_or_default(),

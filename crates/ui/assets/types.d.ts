@@ -299,7 +299,7 @@ export interface StoreRow {
   provider: string;
   severity: Severity;
   state: string;
-  checked: string;
+  checked?: string;
   message: string;
   externalSecrets: number;
 }

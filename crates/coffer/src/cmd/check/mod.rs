@@ -25,6 +25,7 @@ pub(crate) async fn run(global: &Global, flags: &Check) -> Result<Exit, Failure>
         namespace: global.namespace.as_deref().unwrap_or_default(),
         connection_flags: global.trace_options().quoted_connection_flags(),
         tests_webhook: true,
+        dates_store_checks: false,
     };
     let report = installation(&client::connect(global).await?, request).await?;
     put(&match global.output {

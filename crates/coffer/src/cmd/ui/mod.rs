@@ -224,7 +224,12 @@ impl Reports for Commands {
     async fn installation(&self, namespace: &str) -> Result<coffer_check::Report, Unavailable> {
         // The console sends no request that writes.
         let connection_flags = self.options.quoted_connection_flags();
-        let request = coffer_check::Request { namespace, connection_flags, tests_webhook: false };
+        let request = coffer_check::Request {
+            namespace,
+            connection_flags,
+            tests_webhook: false,
+            dates_store_checks: true,
+        };
         let report = check::installation(&self.server, request).await?;
         if report.needs_namespace {
             let message = "you may not list the ExternalSecrets of all namespaces".to_owned();

@@ -545,12 +545,12 @@ spec:
                     - serviceSlug
                     type: object
                   databaseLoginSpec:
-                    description: Alternates between two passwords of a MySQL or MariaDB
-                      account, or between two logins of a database.
+                    description: Alternates between two logins of a database, or replaces
+                      the password of an existing account.
                     properties:
                       adminSecretRef:
                         description: A Secret with the login of a user that can manage
-                          logins.
+                          logins. If it is the target, `user` changes its own password.
                         properties:
                           name:
                             description: Name of the Secret.
@@ -686,8 +686,9 @@ spec:
                             type: boolean
                         type: object
                       user:
-                        description: For MySQL, an existing account that gets a second
-                          password. Set either this or `role`.
+                        description: An existing account. On MySQL it gets a second
+                          password, and on PostgreSQL its only one is replaced. Set
+                          either this or `role`.
                         maxLength: 128
                         minLength: 1
                         type: string

@@ -16,6 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+import in_place
 import leftovers
 import replicas
 import role_settings
@@ -298,9 +299,9 @@ def away(api: str, server: Server) -> None:
 CASES = {it.__name__: it for it in [turns, untraced, recreated, held, sessions, pushed, tenants, rights, killed, away]}
 # The cases that exist for only one engine.
 ENGINES = {it.__name__: "postgresql" for it in role_settings.CASES} | {it.__name__: "mysql" for it in replicas.CASES}
-ENGINES |= testimony.ENGINES
+ENGINES |= testimony.ENGINES | in_place.ENGINES
 CASES |= {it.__name__: it for it in [*leftovers.CASES, *role_settings.CASES, *replicas.CASES, *takeover.CASES]}
-CASES |= {it.__name__: it for it in [running_pod, *testimony.CASES]}
+CASES |= {it.__name__: it for it in [running_pod, *testimony.CASES, *in_place.CASES]}
 
 
 def run(name: str, logs: Path, cases: list[str]) -> None:

@@ -19,10 +19,11 @@ PEERS = Path(str(shutil.which("psql"))).parent
 MANAGER = {"username": "manager", "password": 'it\'s "the" manager; пароль'}
 
 
-def certify(directory: Path, host: str) -> str:
+def certify(directory: Path, host: str, names: Sequence[str] = ()) -> str:
     """Writes server.crt and server.key, and returns their CA."""
     request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
     leaf = f"-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{host}"
+    leaf += "".join(f",DNS:{it}" for it in names)
     for name, flags in [("ca", "-subj /CN=ca"), ("server", f"-subj /CN={host} {leaf}")]:
         command = f"{request} -keyout {name}.key -out {name}.crt {flags}"
         subprocess.run(command.split(), cwd=directory, check=True, capture_output=True)
@@ -34,10 +35,13 @@ class Server(ABC):
     mark: str
     superuser: dict[str, str]
 
-    def __init__(self, stack: ExitStack, name: str, logs: Path, host: str = "127.0.0.1") -> None:
+    def __init__(
+        self, stack: ExitStack, name: str, logs: Path, host: str = "127.0.0.1", names: Sequence[str] = ()
+    ) -> None:
+        """Its certificate is for `host` and these DNS `names`."""
         self.name, self.host, self.port, self.log = name, host, free_port(), logs / f"{name}-{host}.log"
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.authority = certify(self.directory, host)
+        self.authority = certify(self.directory, host, names)
         self.start(stack)
 
     @abstractmethod

@@ -21,6 +21,7 @@ from pathlib import Path
 
 import accounts
 import applications
+import cloud_native
 import database_login
 import drivers
 import faults
@@ -28,6 +29,7 @@ import hosted
 import logins
 import loopback
 import measure
+import passwords
 import pools
 import previews
 import recipes
@@ -45,6 +47,10 @@ PARTS: dict[str, list[Scenario]] = {
     "steady": [measure.steady],
     "baseline": [measure.short_leases, measure.long_leases],
     "cut-over": [logins.one_password],
+    "passwords": [
+        *(passwords.deaf_server, passwords.two_logins, passwords.signing_key, cloud_native.cloud_native_role),
+        *(passwords.in_place, passwords.static_role, passwords.redis, cloud_native.cloud_native_secret),
+    ],
     "status": [status.history, status.scheduled],
     # It deletes a CRD, so no other case runs beside it.
     "without-crd": [status.without_crd],

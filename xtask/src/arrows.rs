@@ -49,7 +49,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("holders", &["types", "runtime", "model", "resolver", "operator", "inventory", "restart", "trace"]),
     ("check", &["types", "template", "runtime", "crd", "model", "providers", "resolver", "operator"]),
-    ("setup", &["types", "template", "runtime", "model", "resolver", "inventory", "holders"]),
+    ("setup", &["types", "template", "runtime", "model", "providers", "resolver", "inventory", "holders"]),
     ("ui", &["types", "runtime", "keys", "inventory", "trace", "check"]),
     ("coffer", LIBRARIES),
     ("sim", LIBRARIES),

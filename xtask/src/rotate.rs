@@ -6,19 +6,22 @@ use crate::cluster::{Cluster, Maker, Setup};
 use crate::peers::install;
 
 /// The parts and cases that need further peers.
-const PEERS: [(&str, &[&str]); 12] = [
+const PEERS: [(&str, &[&str]); 15] = [
     ("access-keys", &["moto", "weed"]),
     ("accounts", &["mysqld"]),
     ("applications", &["mysqld", "node-drivers", "postgres-18", "python-drivers"]),
     ("contract", &["meilisearch", "moto", "mysqld", "rabbitmq-server", "weed"]),
     ("databases", &["mysqld", "pgbouncer", "postgres-18"]),
+    ("deaf-server", &["redis-server"]),
     ("drivers", &["go-drivers", "jdbc-drivers", "mysqld", "node-drivers", "python-drivers"]),
     ("hosted", &["mysqld", "pgbouncer", "postgres-18"]),
     ("isolation", &["coffer-12a8b946", "moto"]),
     ("mysql", &["mysqld"]),
+    ("passwords", &["redis-server"]),
     ("postgres", &["pgbouncer"]),
     ("postgres-18", &["pgbouncer", "postgres-18"]),
     ("recipes", &["gitea", "meilisearch", "rabbitmq-server"]),
+    ("redis", &["redis-server"]),
 ];
 
 /// The parts mostly wait, so the whole suite runs on several clusters at once: one for each of these groups, and one

@@ -9,7 +9,7 @@ use coffer_trace::{Finding, FindingKind, Outlook, Part, Severity, Trace, TracedC
 use coffer_types::terminal::printable;
 
 /// The findings that keep a rotation from revoking the earlier values.
-fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {
+pub(crate) fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {
     trace.findings.iter().filter(|it| it.holds_revocation())
 }
 
@@ -26,12 +26,16 @@ pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlo
         |it: &Finding| if may_render && it.part == Part::Elsewhere { Outlook::Passing } else { it.outlook };
     let worst = holds(trace).rev().max_by_key(|it| (outlook(it), it.severity == Severity::Problem))?;
 
-    let message = &worst.message;
-    let obstacle = match &worst.waiver {
+    Some((with_advice(worst, trace), outlook(worst)))
+}
+
+/// The message of `finding`, with the way to stop waiting for it if there is one.
+pub(crate) fn with_advice(finding: &Finding, trace: &Trace) -> String {
+    let message = &finding.message;
+    printable(&match &finding.waiver {
         Some(waiver) => format!("{message}; {}", advice(waiver, trace)),
         None => message.clone(),
-    };
-    Some((printable(&obstacle), outlook(worst)))
+    })
 }
 
 /// The advice on how a person can make a rotation stop waiting for a holder or a failed list. A deleted Secret has no

@@ -4,11 +4,13 @@
 //! consumers of the Secret and of its copies.
 
 mod addresses;
+mod cut_over;
 mod findings;
 mod hidden;
 mod names;
 mod restarts;
 mod search;
+mod server;
 mod trouble;
 mod values;
 mod workloads;
@@ -20,7 +22,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
 use coffer_operator::holders::{
-    Holders, Inquiry, Inspection, PodAddress, RestartListener, Rollout, Sighting, StaleCopy,
+    CutOver, Holders, Inquiry, Inspection, PodAddress, RestartListener, Rollout, Sighting, StaleCopy,
 };
 use coffer_resolver::TrustedNamespaces;
 use coffer_restart::Request;
@@ -35,6 +37,7 @@ use self::hidden::Hidden;
 pub use self::names::{hidden_holders, holders};
 use self::restarts::Restarts;
 use self::search::Search;
+pub use self::server::server_workloads;
 pub use self::values::SearchRules;
 pub use self::workloads::workloads;
 
@@ -120,6 +123,10 @@ fn file_reads(rereads_files: bool) -> FileReads {
 
 #[async_trait]
 impl Holders for Tracer {
+    async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String> {
+        cut_over::obstacle(self, cut_over).await
+    }
+
     async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool> {
         gather::is_used(&self.client, secret, &*self.clock).await
     }

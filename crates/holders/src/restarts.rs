@@ -11,8 +11,8 @@ use coffer_types::terminal::printable;
 use futures::future::join_all;
 use kube::Client;
 
-use crate::Tracer;
 use crate::trouble::Trouble;
+use crate::{Tracer, server};
 
 /// The number of failed workloads that the rollout of an urgent rotation skips. If more fail, the cause is taken to be
 /// the new value.
@@ -31,6 +31,8 @@ pub(crate) struct Restarts {
     /// The result of each Secret whose urgent rollout has failed. Such a rollout is not repeated.
     urgent_failures: HashMap<ObjectKey, Attempt>,
     is_paced: bool,
+    /// The host of a server that has yet to accept the value. Only the workloads behind it are restarted.
+    awaited_server: Option<String>,
     trouble: Trouble,
     /// The workload that has failed in the last run.
     pub(crate) failed_workload: Option<String>,
@@ -76,6 +78,7 @@ impl Restarts {
             tolerance: if inquiry.is_urgent { URGENT_TOLERANCE } else { 0 },
             urgent_failures: HashMap::new(),
             is_paced: inquiry.is_paced(),
+            awaited_server: inquiry.awaited_server.clone(),
             trouble: Trouble::default(),
             failed_workload: None,
         }
@@ -151,6 +154,15 @@ impl Restarts {
         let mut request = self.request.clone();
         request.namespace.clone_from(&secret.namespace);
         request.inputs = Some(vec![Input::new(InputKind::Secret, &secret.name)]);
+        if let Some(host) = &self.awaited_server {
+            match server::server_workloads(&self.client, &secret.namespace, host).await {
+                Ok(found) => {
+                    request.only =
+                        Some(found.iter().map(|it| server::reference(it, &secret.namespace)).collect())
+                }
+                Err(error) => return Attempt::new(Rollout::Incomplete(error.message), Outlook::Open),
+            }
+        }
 
         let mut failure: Option<Attempt> = None;
         loop {

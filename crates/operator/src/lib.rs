@@ -60,6 +60,7 @@ use self::context::shared::Shared;
 use self::context::watches::Watches;
 use self::context::{metrics, shutdown, signer, standby};
 pub use self::credential::holders;
+pub use self::credential::observe::login::awaited_server;
 pub use self::credential::report::rotation_status;
 pub use self::credential::requests as rotation_requests;
 

@@ -88,6 +88,11 @@ impl NamePattern {
     }
 }
 
+/// Fails if no search could compile the `find.name.regexp` `source`.
+pub fn check(meter: &Meter, source: &str) -> Result<()> {
+    Compiled::new(meter, source).map(drop)
+}
+
 /// Whether the regular expression `source` may match one of `names`, for a caller that cannot wait. If finding out
 /// would occupy the caller's thread for long, the result is true.
 pub(crate) fn may_match(source: &str, names: &[&str]) -> bool {

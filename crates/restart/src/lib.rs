@@ -35,6 +35,7 @@ mod claims;
 mod command;
 #[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod content;
+mod cut_over;
 mod decide;
 mod decision;
 mod engine;
@@ -62,6 +63,7 @@ mod tests;
 mod unverified;
 
 pub use self::command::{Reports, Request, roll};
+pub use self::cut_over::obstacle_to_cut_over;
 pub use self::options::{Options, RestartListener};
 pub use self::phase::Phase;
 pub use self::report::{Action, Report, Step};

@@ -1,16 +1,21 @@
 //! The text for standard error: what the manifests do, and what a person has to do first. Pure.
 
 use coffer_model::annotations::login::IGNORED_SECRETS;
+use coffer_providers::login::guesses::guesses;
 use coffer_resolver::managed::LAST_APPLIED;
 use coffer_types::terminal::{printable, quote};
 use serde_json::json;
 
 use crate::application::Application;
-use crate::choices::Engine;
-use crate::connection::ConnectionString;
+use crate::choices::TlsMode;
+use crate::engine::Engine;
 use crate::findings::{DatabaseServer, Findings};
-use crate::names::Part;
-use crate::proposal::{Destination, Edit, GRACE, INTERVAL, PREFIX, Proposal};
+use crate::generator::authority;
+use crate::login::Login;
+use crate::method::Method;
+use crate::owner::{self, Owner};
+use crate::proposal::{Credential, Destination, Edit, GRACE, INTERVAL, PREFIX, Proposal};
+use crate::statements::{administrator_statements, ending_statement};
 use crate::templates::NAME_KEY;
 
 /// The user name that the advice proposes for the database account with which Coffer manages the logins, unless that
@@ -48,11 +53,7 @@ type Item = Vec<String>;
 
 impl Advice<'_> {
     pub fn text(&self) -> String {
-        let mut paragraphs = Vec::new();
-        if !self.proposal.changes_name {
-            paragraphs.push(self.account_caveat());
-        }
-        paragraphs.push(self.summary());
+        let mut paragraphs = vec![self.price(), self.summary()];
         paragraphs.push(section("These workloads have to change first:", self.problems()));
         paragraphs.push(section("Before you apply the manifests:", self.preparations()));
         paragraphs.push(section("Also note:", self.remarks()));
@@ -63,35 +64,73 @@ impl Advice<'_> {
         Vec::from_iter(paragraphs.iter().filter(|it| !it.is_empty()).map(joined)).join("\n\n")
     }
 
-    fn account_caveat(&self) -> Vec<String> {
-        let user = &self.proposal.login.user;
-        vec![
-            format!(
-                "The account {user} keeps its name and its grants, but Coffer will revoke its present password."
-            ),
-            format!(
-                "It cannot see who still logs in with an old password, so each stays valid for at least {GRACE}."
-            ),
-            "If programs outside this namespace share the account, add --role, which leaves it alone."
-                .to_owned(),
-        ]
+    fn login(&self) -> Option<(&Login, Method)> {
+        if let Credential::Login(login, method) = &self.proposal.credential {
+            Some((login, *method))
+        } else {
+            None
+        }
+    }
+
+    /// What the method costs, if it is not that of two logins.
+    fn price(&self) -> Vec<String> {
+        let Some((login @ Login { user, .. }, method)) = self.login() else { return Vec::new() };
+        let outage = "Logins with the old password fail from then until the pods have restarted, which they all do at once.".to_owned();
+        let mut lines = match method {
+            Method::Role => return Vec::new(),
+            Method::SecondPassword if self.has_recognizable_password(login) => vec![
+                format!("The account {user} keeps its name and its grants, but Coffer will revoke its present password."),
+                format!("It cannot see who still logs in with an old password, so each stays valid for at least {GRACE}."),
+            ],
+            Method::SecondPassword => vec![
+                format!("The account {user} keeps its name and its grants."),
+                "Coffer will not recognize the present password, so it stays valid and blocks the second rotation. \
+                 coffer rotate then names the command that revokes it.".to_owned(),
+            ],
+            Method::InPlace if self.findings.following.is_empty() => {
+                vec![format!("The account {user} keeps its name, and each rotation replaces its only password.")]
+            }
+            Method::InPlace => vec![format!("The account {user} keeps its name, and each rotation replaces its only password."), outage],
+            Method::ServerReadsSecret => {
+                let change = "Each rotation writes a new password into the Secret, from which the server takes it.".to_owned();
+                [change, outage].into_iter().chain(self.findings.server_restarts.iter().cloned()).collect()
+            }
+        };
+        if self.proposal.admin_secret.is_some() {
+            lines.push(
+                "If programs outside this namespace share the account, use --role, which leaves it alone."
+                    .to_owned(),
+            );
+        }
+        lines
     }
 
     fn summary(&self) -> Vec<String> {
-        let Proposal { login, templates, .. } = self.proposal;
-        let user = &login.user;
+        let templates = &self.proposal.templates;
         let secret = self.application.name();
-        let mut lines = vec![format!(
-            "Secret {secret} has the login of {user} for the database {} on {}:{}.",
-            login.database, login.host, login.port
-        )];
-
-        if self.proposal.changes_name {
+        let mut lines = vec![match &self.proposal.credential {
+            Credential::AccessKey(key) => {
+                format!(
+                    "Secret {secret} has an access key of {}, which Coffer will revoke once nobody holds it.",
+                    key.user
+                )
+            }
+            Credential::Login(Login { engine: Engine::Redis, host, port, .. }, _) => {
+                format!("Secret {secret} has the password of the Redis server {host}:{port}.")
+            }
+            Credential::Login(Login { user, database, host, port, .. }, _) => {
+                format!(
+                    "Secret {secret} has the login of {user} for the database {database} on {host}:{port}."
+                )
+            }
+        }];
+        if let Some((Login { user, .. }, Method::Role)) = self.login() {
             lines.push(format!("The logins {user}_a and {user}_b will take turns in its place."));
         }
+
         let changed = Vec::from_iter(templates.by_key.keys().map(String::as_str));
         lines.push(format!("Keys that each rotation writes: {}", changed.join(", ")));
-        let kept = Vec::from_iter(self.application.keys().into_iter().filter(|it| !changed.contains(it)));
+        let kept = self.kept_keys();
         if !kept.is_empty() {
             lines.push(format!("Keys that stay as they are: {}", kept.join(", ")));
         }
@@ -106,13 +145,23 @@ impl Advice<'_> {
         let mut items =
             Vec::from_iter(self.findings.failing.iter().map(|it| vec![it.to_string(), it.remedy()]));
 
-        if !items.is_empty() && self.proposal.templates.adds_name {
-            let patch = json!({"stringData": {NAME_KEY: self.proposal.login.user}}).to_string();
-            items.push(vec![
-                format!("Secret {secret} has no key with the user name yet, so add one for them:"),
-                self.kubectl(&format!("patch secret {} -p {}", quote(secret), quote(&patch))),
-            ]);
+        if let Some((login, _)) = self.login().filter(|_| !items.is_empty()) {
+            if self.proposal.templates.adds_name
+                && !matches!(self.proposal.destination, Destination::Beside(_))
+            {
+                let patch = json!({"stringData": {NAME_KEY: login.user}}).to_string();
+                items.push(vec![
+                    format!("Secret {secret} has no key with the user name yet, so add one for them:"),
+                    self.kubectl(&format!("patch secret {} -p {}", quote(secret), quote(&patch))),
+                ]);
+            }
+            if login.engine == Engine::Postgresql && !matches!(self.application.owner, Owner::Controller(_)) {
+                items.push(vec!["Or add --in-place, which keeps the user name. Logins then fail until the pods have restarted.".to_owned()]);
+            }
         }
+        items.extend(self.findings.stranded.iter().map(|pod| {
+            vec![format!("{pod} belongs to no workload, so nothing would restart it with the new password. Run it in a Deployment.")]
+        }));
         items.extend(self.findings.servers.iter().map(|it| self.server_problem(it)));
         items
     }
@@ -136,15 +185,12 @@ impl Advice<'_> {
     /// Lists what the user has to do before applying the manifests that `coffer setup` proposes. Each item is a
     /// sentence, followed by its commands.
     fn preparations(&self) -> Vec<Item> {
-        let mut items = vec![self.administrator_statements()];
-
-        // Ask for what the cluster lacks: a Secret with the database administrator's login, and an operator.
-        if !self.surroundings.has_admin_secret {
-            let create = format!(
-                "create secret generic {} --from-literal=username={ADMINISTRATOR} --from-literal=password=...",
-                quote(&self.proposal.admin_secret)
-            );
-            items.push(vec!["Store that login:".to_owned(), self.kubectl(&create)]);
+        let mut items = self.administrator();
+        if let Some((login, _)) = self.login().filter(|_| self.application.administered.is_empty())
+            && let Some(("ConfigMap", name)) = login.tls.and_then(|mode| authority(self.application, mode))
+        {
+            let create = format!("create configmap {} --from-file=ca.crt=...", quote(&name));
+            items.push(vec!["Store the certificate of the server's CA:".to_owned(), self.kubectl(&create)]);
         }
         if self.surroundings.lacks_operator {
             items.push(vec![format!(
@@ -154,24 +200,60 @@ impl Advice<'_> {
             )]);
         }
 
-        // The rest depends on where the new login goes: to a new Secret, into the application's present Secret
-        // (`Merged`), or through that Secret's own ExternalSecret (`Edited`).
+        // The rest depends on where the new login goes.
         let secret = self.application.name();
         match &self.proposal.destination {
-            Destination::NewSecret { name, reason } => {
-                let filter = format!("{{apiVersion, kind, type, data, metadata: {{name: \"{name}\"}}}}");
-                let get = self.kubectl(&format!("get secret {} -o json", quote(secret)));
+            Destination::Copy(name) => {
+                let (cause, removal) = match &self.application.owner {
+                    Owner::Tool(tool) => (
+                        format!("{tool} writes it, and would put the old password back"),
+                        format!(
+                            "Point the chart at Secret {name}, so that {tool} no longer deploys Secret {secret}."
+                        ),
+                    ),
+                    _ => (
+                        "it is immutable".to_owned(),
+                        format!("Point the workloads at Secret {name}, and remove Secret {secret}."),
+                    ),
+                };
                 items.push(vec![
-                    format!("Secret {secret} cannot be rotated, because {reason}. Copy it to Secret {name}:"),
-                    format!("{get} | jq {} | {}", quote(&filter), self.kubectl("create -f -")),
+                    format!("Secret {secret} cannot be rotated, because {cause}. Copy it to Secret {name}:"),
+                    self.copy_command("type, data", name),
                 ]);
-                items.push(vec![format!(
-                    "Point the chart at Secret {name}, and remove Secret {secret}. A rotation waits for it as for any copy."
-                )]);
+                items.push(vec![format!("{removal} A rotation waits for it as for any copy.")]);
+                let names =
+                    self.application.administered.iter().filter_map(|it| it["metadata"]["name"].as_str());
+                items.extend(
+                    names.map(|it| vec![format!("Set adminSecretRef.name of DatabaseLogin {it} to {name}.")]),
+                );
+            }
+            Destination::Beside(name) => {
+                let writer = match &self.application.owner {
+                    Owner::Controller(name) => name.as_str(),
+                    _ => "CloudNativePG",
+                };
+                let mut item = vec![format!(
+                    "Secret {secret} belongs to {writer}. Do not change or delete it: the new values go into Secret {name}."
+                )];
+                let kept = self.kept_keys();
+                if !kept.is_empty() {
+                    item.push("Copy its other keys there:".to_owned());
+                    let keys = Vec::from_iter(kept.iter().map(|key| format!("\"{key}\""))).join(", ");
+                    item.push(self.copy_command(&format!("data: (.data | {{{keys}}})"), name));
+                }
+                items.push(item);
             }
             Destination::Merged if self.application.secret.annotation(LAST_APPLIED).is_some() => {
                 items.push(vec![format!(
                     "Stop applying the manifest of Secret {secret}, which would put the old password back."
+                )]);
+            }
+            Destination::Merged
+                if let Some(tool) = owner::tool(&self.application.secret.metadata)
+                    .filter(|_| self.application.secret.metadata.owner_references.is_none()) =>
+            {
+                items.push(vec![format!(
+                    "Have {tool} leave Secret {secret} alone, or it would put the old password back."
                 )]);
             }
             Destination::Edited(Edit { tool: Some(tool), .. }) => items.push(vec![format!(
@@ -183,73 +265,79 @@ impl Advice<'_> {
         items
     }
 
-    /// Lists the SQL statements that create the account with which Coffer manages the logins.
-    fn administrator_statements(&self) -> Item {
-        let login = &self.proposal.login;
-        let name = self.surroundings.administrator.as_deref().unwrap_or(ADMINISTRATOR);
-        let mut lines =
-            vec!["Unless it exists, create the account with which Coffer manages the logins:".to_owned()];
+    /// The steps that give Coffer an account which can make the changes, or that keep a way back to its own.
+    fn administrator(&self) -> Vec<Item> {
+        let Some(admin_secret) = &self.proposal.admin_secret else {
+            let second_way = format!(
+                "Secret {} will have the only password of this account, and a restore of etcd would bring back an ended one. \
+                 Keep a second administrator, or copy the Secret to a store with a PushSecret.",
+                self.target()
+            );
+            return Vec::from_iter(self.proposal.changes_itself().then(|| vec![second_way]));
+        };
 
-        let admin = identifier(login.engine, name);
-        match login.engine {
-            Engine::Postgresql => lines.extend([
-                format!("CREATE ROLE {admin} LOGIN CREATEROLE PASSWORD '...' IN ROLE pg_signal_backend;"),
-                format!("GRANT {} TO {admin} WITH ADMIN OPTION;", identifier(login.engine, &login.user)),
-                format!(
-                    "GRANT pg_read_all_stats TO {admin}; -- optional: shows which pod keeps an old login"
-                ),
-            ]),
-            Engine::Mysql => {
-                // A GRANT reads the database's name as a pattern, so its wildcards are escaped.
-                let pattern = grant_pattern(&login.database);
-                let database = identifier(login.engine, &pattern);
-                lines.extend([
-                    format!("CREATE USER {admin} IDENTIFIED BY '...';"),
-                    format!("GRANT CREATE USER, PROCESS ON *.* TO {admin};"),
-                    // If rotations alternate between two users, the account has to grant them their privileges.
-                    if self.proposal.changes_name {
-                        format!("GRANT ALL ON {database}.* TO {admin} WITH GRANT OPTION;")
-                    } else {
-                        format!("GRANT SHOW VIEW ON {database}.* TO {admin};")
-                    },
-                    format!("GRANT ALL ON coffer.* TO {admin};"),
-                    format!("GRANT CONNECTION_ADMIN ON *.* TO {admin}; GRANT SELECT ON mysql.user TO {admin}; -- MySQL"),
-                    format!(
-                        "GRANT CONNECTION ADMIN ON *.* TO {admin}; GRANT SELECT ON mysql.global_priv TO {admin}; -- MariaDB"
-                    ),
-                ]);
-                if pattern != login.database {
-                    let literal = identifier(login.engine, &login.database);
-                    lines.push(format!(
-                        "-- If the server has partial_revokes=ON, write {literal} for {database}."
-                    ));
-                }
-            }
-        }
-        lines
+        let (account, values) = match &self.proposal.credential {
+            Credential::Login(login, method) => (
+                administrator_statements(login, *method, self.surroundings.administrator.as_deref().unwrap_or(ADMINISTRATOR)),
+                format!("--from-literal=username={ADMINISTRATOR} --from-literal=password=..."),
+            ),
+            Credential::AccessKey(key) => (
+                vec![
+                    format!("Unless it exists, create a user with an access key and these permissions on the user {}:", key.user),
+                    "iam:ListAccessKeys iam:CreateAccessKey iam:UpdateAccessKey iam:DeleteAccessKey iam:GetAccessKeyLastUsed".to_owned(),
+                ],
+                "--from-literal=id=... --from-literal=secret=...".to_owned(),
+            ),
+        };
+        let create = self.kubectl(&format!("create secret generic {} {values}", quote(admin_secret)));
+        let store =
+            (!self.surroundings.has_admin_secret).then(|| vec!["Store that login:".to_owned(), create]);
+        [account].into_iter().chain(store).collect()
+    }
+
+    /// The command that creates the Secret `name` with these `fields` of the present one, in jq's syntax.
+    fn copy_command(&self, fields: &str, name: &str) -> String {
+        let filter = format!("{{apiVersion, kind, {fields}, metadata: {{name: \"{name}\"}}}}");
+        let get = self.kubectl(&format!("get secret {} -o json", quote(self.application.name())));
+        format!("{get} | jq {} | {}", quote(&filter), self.kubectl("create -f -"))
+    }
+
+    fn kept_keys(&self) -> Vec<&str> {
+        self.application
+            .keys()
+            .into_iter()
+            .filter(|it| !self.proposal.templates.by_key.contains_key(*it))
+            .collect()
     }
 
     fn remarks(&self) -> Vec<Item> {
-        let Proposal { login, templates, .. } = self.proposal;
+        let templates = &self.proposal.templates;
         let mut remarks = Vec::new();
-
-        if login.tls.is_none() {
-            remarks.push(
-                "Coffer will verify the server's certificate. For a private CA, add tls.caProvider to the \
-                 DatabaseLogin; for a server without TLS, add --tls-mode disable."
+        match &self.proposal.credential {
+            Credential::Login(login, _) => {
+                let is_verified = login.engine != Engine::Redis
+                    && authority(self.application, TlsMode::VerifyFull).is_none();
+                if login.tls.is_none() && is_verified {
+                    remarks.push(
+                        "Coffer will verify the server's certificate. For a private CA, add tls.caProvider to the \
+                         DatabaseLogin; for a server without TLS, add --tls-mode disable."
+                            .to_owned(),
+                    );
+                }
+                if ["localhost", "127.0.0.1"].contains(&login.host.as_str()) {
+                    remarks.push(format!(
+                        "An operator in a pod cannot reach {}; give it another --host.",
+                        login.host
+                    ));
+                }
+            }
+            Credential::AccessKey(key) => remarks.push(match &key.endpoint {
+                Some(url) => format!(
+                    "The store at {url} must have the IAM API, which MinIO and Google Cloud Storage lack."
+                ),
+                None => "The key is taken for one of AWS. For another store, add endpoint to the AccessKey."
                     .to_owned(),
-            );
-        }
-        if ["localhost", "127.0.0.1"].contains(&login.host.as_str()) {
-            remarks
-                .push(format!("An operator in a pod cannot reach {}; give it another --host.", login.host));
-        }
-        if !self.proposal.changes_name && !self.has_recognizable_password() {
-            remarks.push(
-                "Coffer will not recognize the present password, so it stays valid and blocks the second rotation. \
-                 coffer rotate then names the command that revokes it."
-                    .to_owned(),
-            );
+            }),
         }
         for key in &templates.others_with_password {
             remarks.push(format!(
@@ -296,7 +384,7 @@ impl Advice<'_> {
             ));
         }
 
-        if self.seems_superuser() {
+        if self.seems_superuser() && self.proposal.admin_secret.is_some() {
             remarks.push(
                 "The application seems to log in as the server's superuser. Do not run the statements above for that \
                  user: give the application a user of its own first, and run setup again."
@@ -307,70 +395,69 @@ impl Advice<'_> {
     }
 
     fn afterwards(&self) -> Vec<String> {
-        let login = &self.proposal.login;
-        let subject = quote(&format!("es/{}", self.proposal.name()));
-        let mut lines = vec![
-            "After applying them, follow the first rotation:".to_owned(),
-            format!(
-                "    coffer rotate{} {subject} --status --after-generation 1 --wait",
-                self.surroundings.scope
-            ),
-        ];
+        let name = self.proposal.name();
+        let scope = &self.surroundings.scope;
+        let mut lines = match &self.proposal.destination {
+            Destination::Beside(target) => vec![
+                format!(
+                    "After applying them, wait for the first delivery, and then point the workloads at Secret {target}:"
+                ),
+                format!(
+                    "    {}",
+                    self.kubectl(&format!(
+                        "wait --for=condition=Ready {}",
+                        quote(&format!("externalsecret/{name}"))
+                    ))
+                ),
+            ],
+            _ => vec![
+                "After applying them, follow the first rotation:".to_owned(),
+                format!(
+                    "    coffer rotate{scope} {} --status --after-generation 1 --wait",
+                    quote(&format!("es/{name}"))
+                ),
+            ],
+        };
 
-        if self.proposal.changes_name && !self.seems_superuser() {
-            lines.push(format!(
-                "The present password of {} stays valid. Once nothing uses it, end it:",
-                login.user
-            ));
-            lines.push(format!("    {}", ending_statement(login.engine, &login.user)));
+        let Some((login @ Login { user, .. }, method)) = self.login() else { return lines };
+        let setup = |secret: &str| format!("    coffer setup{scope} {}", quote(&format!("secret/{secret}")));
+        match &self.application.owner {
+            _ if method != Method::Role || self.seems_superuser() => {}
+            Owner::CloudNativePg(_) => lines.extend([
+                format!("The present password of {user} stays valid, because CloudNativePG keeps setting it. To rotate it too:"),
+                format!("{} --in-place", setup(self.application.name())),
+            ]),
+            Owner::Controller(writer) if self.application.external_secret.is_none() => {
+                lines.push(format!("The present password of {user} stays valid. End it only where {writer} would not set it again."));
+            }
+            _ => lines.extend([
+                format!("The present password of {user} stays valid. Once nothing uses it, end it:"),
+                format!("    {}", ending_statement(login.engine, user)),
+            ]),
+        }
+        if let Some(admin_secret) = &self.proposal.admin_secret {
+            lines.extend(["To rotate the administrator's password too:".to_owned(), setup(admin_secret)]);
         }
         lines
     }
 
     /// Whether the application's user has the name that the server's images give their superuser.
     fn seems_superuser(&self) -> bool {
-        ["postgres", "root"].contains(&self.proposal.login.user.as_str())
+        self.login().is_some_and(|(login, _)| ["postgres", "root"].contains(&login.user.as_str()))
     }
 
-    /// Whether the generator can find the account's present password in the Secret, and whether that password is
-    /// distinctive enough for a search for its holders.
-    fn has_recognizable_password(&self) -> bool {
-        let password = &self.proposal.login.password;
-        let is_word = password.bytes().all(|it| it.is_ascii_lowercase())
-            || password.bytes().all(|it| it.is_ascii_uppercase());
-        let is_searchable = password.len() >= if is_word { 16 } else { 8 };
-
-        let is_tried = |key: &str, text: &str| match ConnectionString::parse(text) {
-            Some(found) => {
-                let is_url = text.starts_with("m") && text.contains("://");
-                is_url && found.field(Part::Password).is_some_and(|it| it.name.is_empty())
-            }
-            None => text == password && ["pass", "pwd"].iter().any(|it| key.to_lowercase().contains(it)),
-        };
-        is_searchable && self.application.texts().into_iter().any(|(key, text)| is_tried(key, text))
+    /// Whether the generator will find the account's present password in the Secret.
+    fn has_recognizable_password(&self, login: &Login) -> bool {
+        let tried = guesses(&login.user, &self.application.secret.data);
+        tried.iter().any(|it| it.credential.password.expose() == login.password.as_bytes())
     }
 
-    /// The name of the Secret to which the proposed ExternalSecret writes the login.
     fn target(&self) -> &str {
-        match &self.proposal.destination {
-            Destination::NewSecret { name, .. } => name,
-            Destination::Merged | Destination::Edited(_) => self.application.name(),
-        }
+        self.proposal.destination.target(self.application)
     }
 
     fn kubectl(&self, arguments: &str) -> String {
         format!("kubectl{} {arguments}", self.surroundings.scope)
-    }
-}
-
-/// Returns the SQL statement that disables the password that `user` had before Coffer, but keeps its role and objects.
-pub fn ending_statement(engine: Engine, user: &str) -> String {
-    let user = identifier(engine, user);
-    match engine {
-        Engine::Postgresql => {
-            format!("ALTER ROLE {user} PASSWORD NULL; -- NOLOGIN would also stop its jobs in pg_cron")
-        }
-        Engine::Mysql => format!("ALTER USER {user} ACCOUNT LOCK;"),
     }
 }
 
@@ -413,18 +500,4 @@ fn section(heading: &str, items: Vec<Item>) -> Vec<String> {
         lines.extend(item.iter().enumerate().map(|(index, line)| format!("{}{line}", indent(index))));
     }
     lines
-}
-
-/// The pattern that matches only the database `name` in MySQL's `GRANT`, where `_` and `%` are wildcards.
-fn grant_pattern(name: &str) -> String {
-    name.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
-}
-
-/// Quotes `name` as an SQL identifier. It is always quoted, because it may be a keyword.
-fn identifier(engine: Engine, name: &str) -> String {
-    let mark = match engine {
-        Engine::Postgresql => "\"",
-        Engine::Mysql => "`",
-    };
-    format!("{mark}{}{mark}", name.replace(mark, &mark.repeat(2)))
 }

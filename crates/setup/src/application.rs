@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_inventory::target::Target;
 use coffer_model::Labels;
+use coffer_model::eso::generator::OWN_GROUP;
 use coffer_model::secret::Secret;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::login_keys::{Consumer, Container, Variable};
@@ -14,14 +15,24 @@ use coffer_types::user_error::UserError;
 use kube::Client;
 use serde_json::Value as Json;
 
+use crate::engine::Engine;
+use crate::owner::Owner;
+use crate::server::is_server;
+
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
+const CLUSTERS: Resource = Resource::namespaced("postgresql.cnpg.io", "v1", "clusters", "Cluster");
+const DATABASE_LOGINS: Resource =
+    Resource::namespaced(OWN_GROUP, "v1alpha1", "databaselogins", "DatabaseLogin");
 
 /// A Secret, and the objects in its namespace that write or read it.
 pub struct Application {
     pub(super) secret: Secret,
+    pub(super) owner: Owner,
+    /// The DatabaseLogins whose administrator is in the Secret.
+    pub(super) administered: Vec<Json>,
     /// The manifest of the ExternalSecret that writes the Secret.
     pub(super) external_secret: Option<Json>,
-    /// The names of all ExternalSecrets of the namespace.
+    /// The names of all ExternalSecrets and DatabaseLogins of the namespace.
     pub(super) taken_names: BTreeSet<String>,
     /// The workloads and pods that read the Secret.
     pub consumers: Vec<Consumer>,
@@ -29,8 +40,10 @@ pub struct Application {
     pub unlisted: Option<String>,
     /// The data of the ConfigMaps from which the consumers take variables.
     pub(super) config_maps: BTreeMap<String, Labels>,
-    /// The names of the namespace's Services.
-    pub(super) services: BTreeSet<String>,
+    /// The specs of the namespace's Services, by name.
+    pub(super) services: BTreeMap<String, Json>,
+    /// The labels of the pods of each workload, by `KIND/NAME`.
+    pod_labels: BTreeMap<String, Json>,
 }
 
 /// Why an [`Application`] cannot be read.
@@ -76,7 +89,15 @@ impl Application {
         }
 
         // These only save the user some flags, so a denied request is no failure.
-        application.services = list(client, &SERVICES).await.iter().flatten().filter_map(name_of).collect();
+        let services = list(client, &SERVICES).await.unwrap_or_default();
+        application.services =
+            services.iter().filter_map(|it| Some((name_of(it)?, it["spec"].clone()))).collect();
+        application.owner =
+            Owner::of(&application.secret, &list(client, &CLUSTERS).await.unwrap_or_default());
+        let mut generators = list(client, &DATABASE_LOGINS).await.unwrap_or_default();
+        application.taken_names.extend(generators.iter().filter_map(name_of));
+        generators.retain(|it| it["spec"]["adminSecretRef"]["name"] == application.name());
+        application.administered = generators;
         for name in application.config_map_names() {
             if let Ok(Some(mut found)) =
                 api.get::<Json>(&CONFIG_MAPS, &ObjectKey::new(namespace, &name)).await
@@ -92,13 +113,16 @@ impl Application {
     /// Creates an application that consists only of `secret`, without an ExternalSecret or consumers.
     pub(super) fn of(secret: Secret) -> Self {
         Self {
+            owner: Owner::of(&secret, &[]),
+            administered: Vec::new(),
+            pod_labels: BTreeMap::new(),
             secret,
             external_secret: None,
             taken_names: BTreeSet::new(),
             consumers: Vec::new(),
             unlisted: None,
             config_maps: BTreeMap::new(),
-            services: BTreeSet::new(),
+            services: BTreeMap::new(),
         }
     }
 
@@ -107,6 +131,10 @@ impl Application {
         let keys = self.keys();
         let reads = |it: &Consumer| it.containers().any(|it| !it.keys_read(self.name(), &keys).is_empty());
         self.consumers = workloads.iter().filter_map(Consumer::of).filter(reads).collect();
+        let labels = |it: &Json| {
+            Some((Consumer::of(it)?.to_string(), it["spec"]["template"]["metadata"]["labels"].clone()))
+        };
+        self.pod_labels = workloads.iter().filter_map(labels).collect();
     }
 
     pub fn name(&self) -> &str {
@@ -149,7 +177,67 @@ impl Application {
 
     /// Qualifies `host` with the namespace if it is the name of a Service, because the operator runs in another one.
     pub(super) fn qualified(&self, host: String) -> String {
-        if self.services.contains(&host) { format!("{host}.{}.svc", self.namespace()) } else { host }
+        let name = host.strip_suffix(&format!(".{}", self.namespace())).unwrap_or(&host);
+        if self.services.contains_key(name) { format!("{name}.{}.svc", self.namespace()) } else { host }
+    }
+
+    /// The consumers that run a server of `engine` with the value of `key`.
+    pub(super) fn servers(&self, engine: Engine, key: &str) -> impl Iterator<Item = &Consumer> {
+        let keys = self.keys();
+        let reads_key =
+            move |it: Container<'_>| is_server(&it, engine) && it.keys_read(self.name(), &keys).contains(key);
+        self.consumers.iter().filter(move |it| it.containers().any(&reads_key))
+    }
+
+    /// The Service of the primary among those servers. One with an address is preferred to a headless one.
+    pub(super) fn service_of(&self, engine: Engine, key: &str) -> Option<&str> {
+        let labels =
+            Vec::from_iter(self.servers(engine, key).filter_map(|it| self.pod_labels.get(&it.to_string())));
+        let is_for_server = |spec: &Json| {
+            let selector = spec["selector"].as_object().filter(|it| !it.is_empty());
+            let selects = |labels: &&Json| {
+                selector.is_some_and(|it| it.iter().all(|(name, value)| labels[name] == *value))
+            };
+            let mut ports = spec["ports"].as_array().into_iter().flatten();
+            labels.iter().any(selects) && ports.any(|it| it["port"] == engine.default_port())
+        };
+        let rank = |(name, spec): &(&String, &Json)| {
+            (
+                ["-replica", "-replicas", "-read", "-secondary", "-slave"]
+                    .iter()
+                    .any(|it| name.ends_with(it)),
+                spec["clusterIP"] == "None",
+            )
+        };
+        self.services
+            .iter()
+            .filter(|(_, spec)| is_for_server(spec))
+            .min_by_key(rank)
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// The variables that `container` gets from its manifest and from ConfigMaps.
+    pub(super) fn plain_variables<'a>(&'a self, container: Container<'a>) -> BTreeMap<String, &'a str> {
+        let mut variables = BTreeMap::new();
+        for (name, prefix) in container.imported_config_maps() {
+            let data = self.config_maps.get(name).into_iter().flatten();
+            variables.extend(data.map(|(key, value)| (format!("{prefix}{key}"), value.as_str())));
+        }
+
+        for (name, variable) in container.variables() {
+            let value = match variable {
+                Variable::Literal(text) => Some(text),
+                Variable::ConfigMap(map, key) => {
+                    self.config_maps.get(map).and_then(|data| data.get(key)).map(String::as_str)
+                }
+                _ => None,
+            };
+            match value {
+                Some(value) => variables.insert(name.to_owned(), value),
+                None => variables.remove(name),
+            };
+        }
+        variables
     }
 
     fn containers(&self) -> impl Iterator<Item = Container<'_>> {

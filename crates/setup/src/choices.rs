@@ -2,16 +2,18 @@
 
 use clap::ValueEnum;
 use coffer_inventory::input::is_name;
+
 use coffer_types::user_error::UserError;
 
 use crate::application::Application;
+use crate::engine::Engine;
 
 /// The choices for one Secret, which are named after the flags of `coffer setup`.
 #[derive(Debug, Clone, Default)]
 pub struct Choices {
     /// Secret with the username and password of the account that manages logins [default: NAME-admin]
     pub admin_secret: Option<String>,
-    /// Kind of database server
+    /// Kind of server
     pub engine: Option<Engine>,
     /// Name or address of the primary server, as the operator reaches it
     pub host: Option<String>,
@@ -29,35 +31,18 @@ pub struct Choices {
     pub keep_key: Vec<String>,
     /// On MySQL, create two logins that take turns, and leave the present account alone
     pub role: bool,
+    /// On PostgreSQL, keep the user name and replace its password; logins fail until the pods have restarted
+    pub in_place: bool,
 }
 
-/// The kinds of servers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Engine {
-    /// PostgreSQL
-    #[value(alias = "postgres")]
-    Postgresql,
-    /// MySQL or MariaDB
-    #[value(alias = "mariadb")]
-    Mysql,
-}
-
-impl Engine {
-    pub(crate) fn default_port(self) -> u16 {
-        match self {
-            Self::Postgresql => 5432,
-            Self::Mysql => 3306,
-        }
-    }
-}
-
-/// The modes of a DatabaseLogin that need no further field.
+/// How the operator's connections are protected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TlsMode {
     /// Encrypted, with a certificate for the host
     VerifyFull,
+    /// Encrypted, with a certificate for any name from the CA in ConfigMap NAME-ca
+    VerifyCa,
     /// Encrypted, with any certificate
     Require,
     /// Not encrypted
@@ -75,8 +60,8 @@ impl Choices {
             Some(name) if !is_name(name) => {
                 Err(UserError::usage(format!("--admin-secret: {name:?} is no name")))
             }
-            Some(name) if name == application.name() => Err(UserError::usage(
-                "--admin-secret must name another Secret, because a rotation replaces the login in this one",
+            Some(name) if name == application.name() && self.role => Err(UserError::usage(
+                "with --role, --admin-secret must name another Secret, because a rotation replaces the login in this one",
             )),
             _ => Ok(()),
         }

@@ -4,12 +4,9 @@ use coffer_resolver::login_keys::{Consumer, Container, LoginKeys, Outputs, Passw
 use coffer_resolver::spec::ExternalSecret;
 
 use crate::application::Application;
-use crate::proposal::Proposal;
-
-const SERVER_IMAGES: [&str; 5] = ["postgres", "postgis", "mysql", "mariadb", "percona"];
-/// Words in the image of a pooler, proxy or client, which can also have the server's name, as `percona-pgbouncer` does.
-const CLIENT_IMAGES: [&str; 9] =
-    ["bouncer", "pool", "pgcat", "odyssey", "proxy", "router", "maxscale", "exporter", "client"];
+use crate::method::Method;
+use crate::proposal::{Credential, Proposal};
+use crate::server::{is_server, restart_warning};
 
 /// A workload that runs the database itself and reads the application's login, so that each rotation would restart it.
 pub(super) struct DatabaseServer {
@@ -30,6 +27,10 @@ pub struct Findings {
     pub(super) failing_later: Vec<PasswordOnly>,
     /// The database servers that each rotation would restart.
     pub(super) servers: Vec<DatabaseServer>,
+    /// What each rotation does to the servers that take their password from the Secret.
+    pub(super) server_restarts: Vec<String>,
+    /// The pods that nothing would restart after their password has ended.
+    pub(super) stranded: Vec<String>,
     /// The other consumers that get the new login.
     pub(super) following: Vec<String>,
     /// The workloads among `following` whose restart stops their only pod.
@@ -49,12 +50,28 @@ impl Findings {
             container.keys_read(secret, &keys).iter().any(|key| proposal.templates.by_key.contains_key(key))
         };
 
+        // A server can log in as its administrator, as its probes do, so it follows that password like any client.
+        let engine_of_server = match &proposal.credential {
+            Credential::Login(login, _) if !proposal.changes_itself() => Some(login.engine),
+            _ => None,
+        };
+        let ends_at_once = matches!(proposal.method(), Some(Method::InPlace | Method::ServerReadsSecret));
+
         let mut findings = Self::default();
         let affected = |it: &&Consumer| !it.ignores(secret) && it.containers().any(|it| reads_login(&it));
         for consumer in application.consumers.iter().filter(affected) {
             // A workload that runs the database itself is listed apart, because each rotation would restart it.
             let readers = consumer.containers().filter(|it| reads_login(it));
-            let (servers, clients): (Vec<_>, Vec<_>) = readers.partition(|it| is_server(it, proposal));
+            let (servers, clients): (Vec<_>, Vec<_>) =
+                readers.partition(|it| engine_of_server.is_some_and(|engine| is_server(it, engine)));
+            if ends_at_once && consumer.is_pod() && !consumer.has_finished() {
+                findings.stranded.push(consumer.to_string());
+                continue;
+            }
+            if !servers.is_empty() && proposal.method() == Some(Method::ServerReadsSecret) {
+                findings.server_restarts.push(restart_warning(consumer));
+                continue;
+            }
             if !servers.is_empty() {
                 findings.servers.push(DatabaseServer {
                     workload: consumer.to_string(),
@@ -84,7 +101,7 @@ impl Findings {
 
     /// Whether a workload has to change before the manifests are applied.
     pub fn has_problem(&self) -> bool {
-        !self.failing.is_empty() || !self.servers.is_empty()
+        !self.failing.is_empty() || !self.servers.is_empty() || !self.stranded.is_empty()
     }
 }
 
@@ -101,16 +118,7 @@ fn login_keys(
     manifest["spec"]["target"]["template"].as_object_mut()?.remove("templateFrom");
 
     let index = manifest["spec"]["dataFrom"].as_array()?.len() - 1;
-    let outputs = Outputs::of_generator("DatabaseLogin", &proposal.generator["spec"])?;
+    let outputs = Outputs::of_generator(proposal.generator["kind"].as_str()?, &proposal.generator["spec"])?;
     let keys = LoginKeys::of(&ExternalSecret::parse(&manifest)?, index, outputs, engine)?;
     Some(keys.in_existing_secret(|key| application.secret.data.contains_key(key)))
-}
-
-/// Whether `container` runs the database itself. Both its image and its port must say so, because clients use such
-/// images too, and poolers listen on that port.
-fn is_server(container: &Container<'_>, proposal: &Proposal) -> bool {
-    let image = container.image().rsplit('/').next().unwrap_or_default();
-    container.has_port(proposal.login.engine.default_port())
-        && SERVER_IMAGES.iter().any(|it| image.contains(it))
-        && !CLIENT_IMAGES.iter().any(|it| image.contains(it))
 }

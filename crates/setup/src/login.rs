@@ -2,15 +2,18 @@
 //!
 //! Each source gives clues of some strength. The strongest clues decide if they agree; otherwise a flag has to.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use coffer_resolver::login_keys::{Container, Variable};
+use coffer_providers::login::connection_string::{
+    ConnectionString, Part, is_host, resembles_connection_string, split_port,
+};
 use coffer_types::user_error::UserError;
 
 use crate::application::Application;
-use crate::choices::{Choices, Engine, TlsMode};
-use crate::connection::{ConnectionString, is_host, resembles_connection_string, split_port};
-use crate::names::{self, Part};
+use crate::choices::{Choices, TlsMode};
+use crate::engine::Engine;
+use crate::names::{self, Family};
+use crate::questions::{Flag, Questions};
 
 /// The most bytes in a name that is taken for that of a database or a user.
 const MAX_NAME: usize = 128;
@@ -20,7 +23,9 @@ pub(super) struct Login {
     pub(super) engine: Engine,
     pub(super) host: String,
     pub(super) port: u16,
+    /// The database, or "" on Redis.
     pub(super) database: String,
+    /// The user, or "" for the default user of Redis.
     pub(super) user: String,
     /// The application's TLS mode, or `None` if nothing shows it.
     pub(super) tls: Option<TlsMode>,
@@ -34,6 +39,8 @@ pub(super) struct Login {
 enum Strength {
     /// The name mentions another account or service, as `root-password` does.
     OtherLogin,
+    /// The Service of a server that reads the password. The application may use another address.
+    Service,
     /// The name is only that of the part, such as `password`.
     Unspecific,
     /// The name mentions a database, as `DB_PASSWORD` does.
@@ -52,47 +59,126 @@ struct Clue {
 }
 
 impl Login {
+    /// Works out the login. If that needs further flags, the error names them all.
     pub(super) fn find(application: &Application, choices: &Choices) -> Result<Self, UserError> {
-        let (password_key, password) = find_password(application, choices)?;
-        let clues = Clues::gather(application, &password_key, &password, choices);
-
-        let port = match choices.port {
-            Some(port) => Some(port),
-            None => clues.optional(Part::Port, "--port")?.and_then(|it| it.parse().ok()),
-        };
-        let engine = choices.engine.or_else(|| clues.engine(port)).ok_or_else(|| {
-            UserError::usage("nothing shows the kind of the server")
-                .next("add --engine postgresql or --engine mysql")
-        })?;
-        let tls = match choices.tls_mode {
-            Some(mode) => Some(mode),
-            None => clues.optional(Part::TlsMode, "--tls-mode")?.and_then(|it| tls_mode(&it)),
-        };
-
-        let host = clues.required(Part::Host, "--host", choices.host.as_deref())?;
-        if !is_host(&host) {
+        if choices.host.as_deref().is_some_and(|it| !is_host(it)) {
             return Err(
                 UserError::usage("--host must be one DNS name or IP address").next("give a port with --port")
             );
         }
-        Ok(Self {
+
+        // If the key is unknown too, the next run must have the flags that any of the candidates needs.
+        let mut questions = Questions::default();
+        let candidates = find_passwords(application, choices, &mut questions)?;
+        let logins = Vec::from_iter(
+            candidates.into_iter().map(|it| Self::with_password(application, choices, it, &mut questions)),
+        );
+        match logins.into_iter().next() {
+            Some(login) if questions.is_empty() => Ok(login),
+            _ => Err(questions.into_error(&application.list_keys())),
+        }
+    }
+
+    /// Works out the rest of the login. The result is valid only if this adds no question.
+    fn with_password(
+        application: &Application,
+        choices: &Choices,
+        (password_key, password): (String, String),
+        questions: &mut Questions,
+    ) -> Self {
+        let family = choices.engine.map_or_else(|| family_of(application, &password_key), Family::of);
+        // Clients can have the password in a URL, but a Redis server reads it from a key of its own.
+        let is_read_by_server = |(key, text): &(&str, &str)| {
+            *text == password && application.servers(Engine::Redis, key).next().is_some()
+        };
+        let of_server =
+            application.texts().into_iter().find(is_read_by_server).filter(|_| family == Family::Redis);
+        let password_key = of_server.map_or(password_key, |(key, _)| key.to_owned());
+        let mut clues = Clues::gather(application, (&password_key, &password), family, choices);
+        let cluster = application.owner.cluster();
+
+        let port = choices.port.or_else(|| clues.optional(Part::Port, questions)?.parse().ok());
+        let is_served = |engine: &Engine| application.servers(*engine, &password_key).next().is_some();
+        let engine = match family {
+            Family::Redis => Some(Engine::Redis),
+            Family::Sql => {
+                choices.engine.or(cluster.map(|_| Engine::Postgresql)).or_else(|| clues.engine(port))
+            }
+        };
+        let engine = engine
+            .or_else(|| [Engine::Postgresql, Engine::Mysql].into_iter().find(is_served))
+            .unwrap_or_else(|| {
+                questions.ask(Flag::Engine, Vec::new());
+                Engine::Postgresql
+            });
+
+        // A server that reads the Secret is found by its Service, whatever address its clients have.
+        let service = application.service_of(engine, &password_key);
+        let own_service = service
+            .filter(|_| family == Family::Redis)
+            .map(str::to_owned)
+            .or(cluster.map(|it| format!("{}-rw", it.name)));
+        if let Some(name) = service {
+            clues.add(Part::Host, name.to_owned(), Strength::Service, name);
+        }
+        let host = choices
+            .host
+            .clone()
+            .or(own_service.map(|name| format!("{name}.{}.svc", application.namespace())));
+        let host = host.unwrap_or_else(|| application.qualified(clues.required(Part::Host, questions)));
+
+        let user = choices.user.clone().unwrap_or_else(|| match family {
+            Family::Redis => {
+                clues.optional(Part::User, questions).filter(|it| it != "default").unwrap_or_default()
+            }
+            Family::Sql => clues.required(Part::User, questions),
+        });
+        let database = choices.database.clone().unwrap_or_else(|| match family {
+            Family::Redis => String::new(),
+            // CloudNativePG names no database for its superuser.
+            Family::Sql if cluster.is_some() && user == "postgres" => user.clone(),
+            Family::Sql => clues.required(Part::Database, questions),
+        });
+        let tls = choices.tls_mode.or_else(|| tls_mode(&clues.optional(Part::TlsMode, questions)?));
+        Self {
             engine,
-            host: if choices.host.is_some() { host } else { application.qualified(host) },
+            host,
             port: port.unwrap_or(engine.default_port()),
-            database: clues.required(Part::Database, "--database", choices.database.as_deref())?,
-            user: clues.required(Part::User, "--user", choices.user.as_deref())?,
+            database,
+            user,
             tls,
             password,
             password_key,
-        })
+        }
     }
 }
 
-/// Finds the database's password in the Secret, and returns its key and the password.
-fn find_password(application: &Application, choices: &Choices) -> Result<(String, String), UserError> {
+/// The password in `text`, if that is a connection string with one.
+pub(super) fn password_in(text: &str) -> Option<String> {
+    ConnectionString::parse(text)?.value(Part::Password)
+}
+
+/// The kind of server that the password in `key` seems to be for.
+fn family_of(application: &Application, key: &str) -> Family {
+    let is_redis = match application.texts().get(key).and_then(|it| ConnectionString::parse(it)) {
+        Some(found) => Family::Redis.fits(&found),
+        None => {
+            application.names_of(key).iter().any(|it| names::mentions_redis(it))
+                || application.servers(Engine::Redis, key).next().is_some()
+        }
+    };
+    if is_redis { Family::Redis } else { Family::Sql }
+}
+
+/// Finds the login's password in the Secret, and returns it with its key. If a person has to choose the key, this adds
+/// that question and returns all candidates.
+fn find_passwords(
+    application: &Application,
+    choices: &Choices,
+    questions: &mut Questions,
+) -> Result<Vec<(String, String)>, UserError> {
     let secret = application.name();
     let values = application.texts();
-    let in_connection_string = |text| Some(ConnectionString::parse(text)?.field(Part::Password)?.value());
 
     // If the user has named the key, its value is the password or a connection string that contains it.
     if let Some(key) = &choices.password_key {
@@ -100,72 +186,66 @@ fn find_password(application: &Application, choices: &Choices) -> Result<(String
             UserError::usage(format!("Secret {secret} has no key {key} with a text"))
                 .next(application.list_keys())
         })?;
-        return match in_connection_string(text) {
-            Some(password) => Ok((key.clone(), password)),
+        return match password_in(text) {
+            Some(password) => Ok(vec![(key.clone(), password)]),
             None if resembles_connection_string(text) => Err(UserError::problem(format!(
                 "the key {key} of Secret {secret} seems to have a connection string, but no password can be read from it"
             ))
             .next("percent-encode the special characters of a URL's password, or give the password a key of its own")),
-            None => Ok((key.clone(), (*text).to_owned())),
+            None => Ok(vec![(key.clone(), (*text).to_owned())]),
         };
     }
 
     // Otherwise each key that may hold a password is a clue, and the most reliable ones decide.
+    let family = choices.engine.map_or(Family::Sql, Family::of);
     let mut clues = Clues::default();
     for (key, text) in values.iter().filter(|(key, _)| !choices.keep_key.iter().any(|it| it == *key)) {
         // `labels` are the names of the key, and of the variables that get it, which suggest a password.
         let labels = application.names_of(key);
         let labels = Vec::from_iter(labels.iter().filter(|it| names::part(it) == Some(Part::Password)));
+        let is_of_redis = application.servers(Engine::Redis, key).next().is_some() && values.len() == 1;
 
         // Rate the clue. A connection string is the strongest, then a name such as `DB_PASSWORD`, then a plain
-        // `password`. A key of another account, such as `root-password`, is the weakest.
-        let (value, strength) = match in_connection_string(text) {
+        // `password`. A key of another account or service, such as `root-password`, is the weakest.
+        let (value, strength) = match password_in(text) {
             Some(password) => (password, Strength::ConnectionString),
-            None if labels.is_empty() || resembles_connection_string(text) => continue,
-            None if labels.iter().any(|it| names::mentions_database(it)) => {
-                ((*text).to_owned(), Strength::Named)
-            }
+            None if labels.is_empty() && !is_of_redis || resembles_connection_string(text) => continue,
+            None if labels.iter().any(|it| family.is_in(it)) => ((*text).to_owned(), Strength::Named),
             None => ((*text).to_owned(), Strength::Unspecific),
         };
-        let strength = if names::mentions_other_login(key) { Strength::OtherLogin } else { strength };
-        clues.add(Part::Password, value, strength, key);
+        let is_foreign =
+            family.is_foreign(key) || ConnectionString::parse(text).is_some_and(|it| !family.fits(&it));
+        clues.add(Part::Password, value, if is_foreign { Strength::OtherLogin } else { strength }, key);
     }
 
-    // Take the strongest clue. If its name mentions no database, several keys may have that password, and `choose_key`
-    // picks the database's.
-    match clues.decide(Part::Password, "--password-key")? {
-        Some(clue) if clue.strength == Strength::Unspecific => {
-            Ok((choose_key(application, &clues)?, clue.value.clone()))
-        }
-        Some(clue) => Ok((clue.origin.clone(), clue.value.clone())),
-        None => Err(UserError::usage(format!("no key of Secret {secret} looks like a database's password"))
-            .next(format!("add --password-key KEY; {}", application.list_keys()))),
-    }
-}
-
-/// Chooses the database's key among several that have the same password and whose names mention no database.
-///
-/// A rotation replaces that one, so the order of the keys must not decide between `APP_PASSWORD` and `MAIL_PASSWORD`.
-fn choose_key(application: &Application, clues: &Clues) -> Result<String, UserError> {
-    let candidates = clues.all.iter().filter(|it| it.strength == Strength::Unspecific);
-    let keys = Vec::from_iter(candidates.map(|it| it.origin.as_str()));
-    let has_no_prefix = |key: &&str| {
-        application.names_of(key).iter().all(|name| names::exact_part(name) == Some(Part::Password))
+    let strongest = clues.strongest(Part::Password);
+    let candidates = Vec::from_iter(strongest.iter().map(|it| (it.origin.clone(), it.value.clone())));
+    let Some(first) = strongest.first() else {
+        questions.ask(Flag::PasswordKey, Vec::new());
+        return Ok(values.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())).collect());
     };
 
-    match keys[..] {
-        [only] => Ok(only.to_owned()),
-        _ => keys.iter().copied().find(has_no_prefix).map(str::to_owned).ok_or_else(|| {
-            UserError::usage(format!("the keys {} have the same password", keys.join(", ")))
-                .next("choose the database's with --password-key")
-        }),
+    // Several keys can have the password. If their names mention no database, their order must not decide between
+    // `APP_PASSWORD` and `MAIL_PASSWORD`, because a rotation replaces only one.
+    let has_no_prefix =
+        |key: &str| application.names_of(key).iter().all(|name| Part::named(name) == Some(Part::Password));
+    let is_clear = |(key, _): &&(String, String)| {
+        first.strength != Strength::Unspecific || candidates.len() == 1 || has_no_prefix(key)
+    };
+    match candidates.iter().find(is_clear).filter(|_| strongest.iter().all(|it| it.value == first.value)) {
+        Some(chosen) => Ok(vec![chosen.clone()]),
+        None => {
+            questions.ask(Flag::PasswordKey, candidates.iter().map(|(key, _)| key.clone()).collect());
+            Ok(candidates)
+        }
     }
 }
 
-/// Parses a driver's TLS mode. Returns `None` for one that only prefers TLS or needs a CA, so that the user chooses.
+/// Parses a driver's TLS mode. Returns `None` for one that only prefers TLS, so that the user chooses.
 fn tls_mode(text: &str) -> Option<TlsMode> {
     match text.to_ascii_lowercase().as_str() {
         "verify-full" | "verifyfull" | "verify_identity" => Some(TlsMode::VerifyFull),
+        "verify-ca" | "verifyca" | "verify_ca" => Some(TlsMode::VerifyCa),
         "require" | "required" => Some(TlsMode::Require),
         "disable" | "disabled" => Some(TlsMode::Disable),
         _ => None,
@@ -182,25 +262,37 @@ struct Clues {
 impl Clues {
     /// Collects the clues about the server and the user from the Secret, and from the containers that read the
     /// password.
-    fn gather(application: &Application, password_key: &str, password: &str, choices: &Choices) -> Self {
+    fn gather(
+        application: &Application,
+        (password_key, password): (&str, &str),
+        family: Family,
+        choices: &Choices,
+    ) -> Self {
         let mut clues = Self::default();
         let values = application.texts();
 
         for (key, text) in values.iter().filter(|(key, _)| !choices.keep_key.iter().any(|it| it == *key)) {
             match ConnectionString::parse(text) {
+                Some(found) if !family.fits(&found) => {}
                 Some(found) => match found.field(Part::Password) {
                     Some(field) if field.is(password) => {
-                        clues.add_fields(&found, Strength::ConnectionString, key)
+                        clues.add_fields(&found, Strength::ConnectionString, key);
+                        if text.starts_with("rediss://") {
+                            clues.add(
+                                Part::TlsMode,
+                                "verify-full".to_owned(),
+                                Strength::ConnectionString,
+                                key,
+                            );
+                        }
                     }
                     Some(_) => {}
                     None => clues.add_fields(&found, Strength::Named, key),
                 },
-                None if *key == password_key
-                    || names::mentions_other_login(key)
-                    || names::has_secret_word(key) => {}
+                None if *key == password_key || family.is_foreign(key) || names::has_secret_word(key) => {}
                 None => {
-                    application.names_of(key).iter().for_each(|name| clues.add_variable(name, text));
-                    if let Some(part) = names::exact_part(key) {
+                    application.names_of(key).iter().for_each(|name| clues.add_variable(family, name, text));
+                    if let Some(part) = Part::named(key) {
                         clues.add(part, (*text).to_owned(), Strength::Unspecific, key);
                     }
                 }
@@ -208,15 +300,15 @@ impl Clues {
         }
 
         for container in application.containers_reading(password_key) {
-            for (name, text) in plain_variables(application, container) {
-                clues.add_variable(&name, text);
+            for (name, text) in application.plain_variables(container) {
+                clues.add_variable(family, &name, text);
             }
         }
         clues
     }
 
-    fn add_variable(&mut self, name: &str, text: &str) {
-        if !names::mentions_database(name) || names::mentions_other_login(name) || text.contains("$(") {
+    fn add_variable(&mut self, family: Family, name: &str, text: &str) {
+        if !family.is_in(name) || family.is_foreign(name) || text.contains("$(") {
             return;
         }
         // A switch such as `POSTGRESQL_LOG_HOSTNAME` only ends like a setting.
@@ -224,7 +316,10 @@ impl Clues {
             return;
         }
         if let Some(found) = ConnectionString::parse(text) {
-            return self.add_fields(&found, Strength::Named, name);
+            if family.fits(&found) {
+                self.add_fields(&found, Strength::Named, name);
+            }
+            return;
         }
 
         self.engines.extend(names::engine(name));
@@ -241,7 +336,7 @@ impl Clues {
     }
 
     fn add_fields(&mut self, found: &ConnectionString<'_>, strength: Strength, origin: &str) {
-        self.engines.extend(found.engine);
+        self.engines.extend(found.protocol.map(Engine::from));
         for field in &found.fields {
             if let Some(part) = field.part {
                 self.add(part, field.value(), strength, origin);
@@ -269,35 +364,35 @@ impl Clues {
         }
     }
 
-    /// Returns one of the strongest clues for `part`, and fails if they disagree. The error names no value.
-    fn decide(&self, part: Part, flag: &str) -> Result<Option<&Clue>, UserError> {
+    fn strongest(&self, part: Part) -> Vec<&Clue> {
         let clues = self.all.iter().filter(|it| it.part == part);
         let greatest = clues.clone().map(|it| it.strength).max();
-        let strongest = Vec::from_iter(clues.filter(|it| Some(it.strength) == greatest));
-
-        if strongest.iter().all(|it| it.value == strongest[0].value) {
-            return Ok(strongest.first().copied());
-        }
-        let origins = Vec::from_iter(BTreeSet::from_iter(strongest.iter().map(|it| it.origin.as_str())));
-        Err(UserError::usage(format!("found more than one {}, in {}", noun(part), origins.join(", ")))
-            .next(format!("choose with {flag}")))
+        clues.filter(|it| Some(it.strength) == greatest).collect()
     }
 
-    fn optional(&self, part: Part, flag: &str) -> Result<Option<String>, UserError> {
-        Ok(self.decide(part, flag)?.map(|it| it.value.clone()))
+    /// Returns the value of the strongest clues for `part`. If they disagree, it adds a question instead.
+    fn optional(&self, part: Part, questions: &mut Questions) -> Option<String> {
+        let strongest = self.strongest(part);
+        let longest = &strongest.iter().max_by_key(|it| it.value.len())?.value;
+        // A Service has a short and a full name.
+        let agrees = |it: &&Clue| {
+            it.value == *longest || part == Part::Host && longest.starts_with(&format!("{}.", it.value))
+        };
+        if strongest.iter().all(agrees) {
+            return Some(longest.clone());
+        }
+        questions.ask(
+            flag(part),
+            Vec::from_iter(BTreeSet::from_iter(strongest.iter().map(|it| it.origin.clone()))),
+        );
+        None
     }
 
-    /// The value that the user has `given` with `flag`, or else that of the clues.
-    fn required(&self, part: Part, flag: &str, given: Option<&str>) -> Result<String, UserError> {
-        if let Some(value) = given {
-            return Ok(value.to_owned());
-        }
-        self.optional(part, flag)?.ok_or_else(|| {
-            UserError::usage(format!(
-                "neither the Secret nor a variable of its consumers shows the {}",
-                noun(part)
-            ))
-            .next(format!("add {flag}"))
+    /// Like [`Self::optional`], but it also adds a question if there is no clue. The result is "" then.
+    fn required(&self, part: Part, questions: &mut Questions) -> String {
+        self.optional(part, questions).unwrap_or_else(|| {
+            questions.ask(flag(part), Vec::new());
+            String::new()
         })
     }
 
@@ -315,37 +410,13 @@ fn is_plain_name(text: &str) -> bool {
         && text.chars().all(|it| it.is_alphanumeric() || "_-.@$ ".contains(it))
 }
 
-fn noun(part: Part) -> &'static str {
+fn flag(part: Part) -> Flag {
     match part {
-        Part::Host => "host",
-        Part::Port => "port",
-        Part::Database => "database",
-        Part::User => "user",
-        Part::Password => "password",
-        Part::TlsMode => "TLS mode",
+        Part::Host => Flag::Host,
+        Part::Port => Flag::Port,
+        Part::Database => Flag::Database,
+        Part::User => Flag::User,
+        Part::Password => Flag::PasswordKey,
+        Part::TlsMode => Flag::TlsMode,
     }
-}
-
-/// The variables that `container` gets from its manifest and from ConfigMaps.
-fn plain_variables<'a>(application: &'a Application, container: Container<'a>) -> BTreeMap<String, &'a str> {
-    let mut variables = BTreeMap::new();
-    for (name, prefix) in container.imported_config_maps() {
-        let data = application.config_maps.get(name).into_iter().flatten();
-        variables.extend(data.map(|(key, value)| (format!("{prefix}{key}"), value.as_str())));
-    }
-
-    for (name, variable) in container.variables() {
-        let value = match variable {
-            Variable::Literal(text) => Some(text),
-            Variable::ConfigMap(map, key) => {
-                application.config_maps.get(map).and_then(|data| data.get(key)).map(String::as_str)
-            }
-            _ => None,
-        };
-        match value {
-            Some(value) => variables.insert(name.to_owned(), value),
-            None => variables.remove(name),
-        };
-    }
-    variables
 }

@@ -1,27 +1,9 @@
 //! What the name of a key, a variable or a parameter says about its value. Pure.
 
-use crate::choices::Engine;
+use coffer_providers::login::connection_string::{ConnectionString, PART_NAMES, Part, Protocol, normalized};
 
-/// A part of a database login.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
-    Host,
-    Port,
-    Database,
-    User,
-    Password,
-    TlsMode,
-}
+use crate::engine::Engine;
 
-/// For each part of a database login, the words with which the name of its key or variable ends.
-const ENDINGS: [(Part, &[&str]); 6] = [
-    (Part::Host, &["host", "hostname", "server", "addr"]),
-    (Part::Port, &["port", "portnumber"]),
-    (Part::Database, &["database", "databasename", "dbname", "db"]),
-    (Part::User, &["user", "username", "userid", "uid"]),
-    (Part::Password, &["password", "passwd", "pass", "pwd"]),
-    (Part::TlsMode, &["sslmode"]),
-];
 const DATABASE_WORDS: [&str; 6] = ["db", "database", "sql", "postgres", "datasource", "jdbc"];
 /// The words in the name of a key or variable that show that its value belongs to another account or service than the
 /// application's database login.
@@ -41,6 +23,9 @@ const OTHER_WORDS: [&str; 14] = [
     "redis",
     "smtp",
 ];
+/// The words in a name that can stand for a Redis server.
+const REDIS_WORDS: [&str; 4] = ["redis", "valkey", "cache", "broker"];
+
 /// In Bitnami's charts, this key has the superuser's password, and `password` the application's.
 const SUPERUSER_KEY: &str = "postgres-password";
 const SECRET_WORDS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "credential", "signature"];
@@ -50,19 +35,13 @@ const SECRET_FORMS: [&str; 5] = ["password", "passwd", "passphrase", "pw", "cred
 /// Returns the part of a login whose word `name` ends with, such as `User` for `DB_USER`.
 pub(super) fn part(name: &str) -> Option<Part> {
     let name = normalized(name);
-    ENDINGS.iter().find(|(_, words)| words.iter().any(|word| name.ends_with(word))).map(|(part, _)| *part)
-}
-
-/// Returns the part of a login that `name` means without any prefix, such as `User` for `user`.
-pub(super) fn exact_part(name: &str) -> Option<Part> {
-    let name = normalized(name);
-    ENDINGS.iter().find(|(_, words)| words.contains(&name.as_str())).map(|(part, _)| *part)
+    PART_NAMES.iter().find(|(_, words)| words.iter().any(|word| name.ends_with(word))).map(|(part, _)| *part)
 }
 
 /// What precedes the word for `part` in `name`: `db` for both `DB_USER` and `db-password`.
 pub(super) fn stem(name: &str, part: Part) -> Option<String> {
     let name = normalized(name);
-    let (_, words) = ENDINGS.iter().find(|(it, _)| *it == part)?;
+    let (_, words) = PART_NAMES.iter().find(|(it, _)| *it == part)?;
     words.iter().find_map(|word| name.strip_suffix(word)).map(str::to_owned)
 }
 
@@ -81,10 +60,48 @@ pub(super) fn engine(name: &str) -> Option<Engine> {
     }
 }
 
-/// Whether `name` mentions an account or a service other than the application's database login.
-pub(super) fn mentions_other_login(name: &str) -> bool {
-    let letters = normalized(name);
-    name == SUPERUSER_KEY || OTHER_WORDS.iter().any(|word| letters.contains(word))
+pub(super) fn mentions_redis(name: &str) -> bool {
+    let name = normalized(name);
+    name.contains("redis") || name.contains("valkey")
+}
+
+/// The kind of server that the application's login is for, which decides whose names belong to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Family {
+    Sql,
+    Redis,
+}
+
+impl Family {
+    pub(super) fn of(engine: Engine) -> Self {
+        if engine == Engine::Redis { Self::Redis } else { Self::Sql }
+    }
+
+    /// Whether `name` mentions a server of this family.
+    pub(super) fn is_in(self, name: &str) -> bool {
+        match self {
+            Self::Sql => mentions_database(name),
+            Self::Redis => mentions_redis(name),
+        }
+    }
+
+    /// Whether `name` mentions an account or a service other than the application's login.
+    pub(super) fn is_foreign(self, name: &str) -> bool {
+        let letters = normalized(name);
+        let mut others = OTHER_WORDS.iter().filter(|word| letters.contains(*word));
+        match self {
+            Self::Sql => name == SUPERUSER_KEY || others.next().is_some() || mentions_redis(name),
+            Self::Redis => {
+                !mentions_redis(name)
+                    && (mentions_database(name) || others.any(|it| !REDIS_WORDS.contains(it)))
+            }
+        }
+    }
+
+    /// Whether `found` can be for a server of this family.
+    pub(super) fn fits(self, found: &ConnectionString<'_>) -> bool {
+        (found.protocol == Some(Protocol::Redis)) == (self == Self::Redis)
+    }
 }
 
 pub(super) fn mentions_secret(name: &str) -> bool {
@@ -106,9 +123,4 @@ pub(super) fn has_secret_word(name: &str) -> bool {
         let start = name[..end].to_ascii_lowercase();
         SECRET_WORDS.iter().chain(&SECRET_FORMS).any(|word| start.ends_with(word.as_bytes()))
     })
-}
-
-/// Reduces `name` to its letters and digits in lower case, so that `DB_USER`, `db-user` and `dbUser` are equal.
-pub(super) fn normalized(name: &str) -> String {
-    name.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_lowercase()).collect()
 }

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use coffer_providers::login::connection_string::{ConnectionString, Escaping, Field, Part, normalized};
 use coffer_types::user_error::UserError;
 use percent_encoding::percent_decode_str;
 
 use crate::application::Application;
-use crate::connection::{ConnectionString, Escaping, Field};
+
 use crate::login::Login;
-use crate::names::{self, Part};
+use crate::names::{self, Family};
 
 /// The length from which a value is unlikely to occur inside another one by chance.
 const MIN_DISTINCTIVE: usize = 8;
@@ -55,7 +56,7 @@ impl TemplateBuilder<'_> {
                 continue;
             }
             let is_equal_by_chance = text == self.login.password && self.is_for_another_password(key);
-            if is_equal_by_chance || names::mentions_other_login(key) && key != self.login.password_key {
+            if is_equal_by_chance || self.is_foreign(key, text) {
                 if is_equal_by_chance || self.contains_password(text) {
                     templates.others_with_password.push(key.to_owned());
                 }
@@ -73,6 +74,24 @@ impl TemplateBuilder<'_> {
             templates.adds_name = true;
         }
         Ok(templates)
+    }
+
+    /// Whether `key` is for another account or service. A connection string shows that better than its name does.
+    fn is_foreign(&self, key: &str, text: &str) -> bool {
+        let family = Family::of(self.login.engine);
+        let has_foreign_name = family.is_foreign(key) && key != self.login.password_key;
+        let Some(found) = ConnectionString::parse(text) else { return has_foreign_name };
+        let first_label = |host: &str| {
+            if host.parse::<std::net::IpAddr>().is_ok() {
+                host
+            } else {
+                host.split('.').next().unwrap_or_default()
+            }
+            .to_owned()
+        };
+        let is_same_server =
+            found.value(Part::Host).is_some_and(|it| first_label(&it) == first_label(&self.login.host));
+        !family.fits(&found) || has_foreign_name && !is_same_server
     }
 
     /// Builds the template for one key, or returns `None` if its value has nothing that a rotation changes.
@@ -102,14 +121,15 @@ impl TemplateBuilder<'_> {
     /// `API_TOKEN` do. People reuse passwords, and a new one would lock the application out of that other service.
     fn is_for_another_password(&self, key: &str) -> bool {
         let Login { password_key, user, database, .. } = self.login;
+        let family = Family::of(self.login.engine);
         let own_stems = self.stems(password_key, Part::Password);
         let is_own = |stem: &String| {
-            let is_account = [user, database].iter().any(|name| names::normalized(name) == *stem);
-            stem.is_empty() || names::mentions_database(stem) || is_account || own_stems.contains(stem)
+            let is_account = [user, database].iter().any(|name| normalized(name) == *stem);
+            stem.is_empty() || family.is_in(stem) || is_account || own_stems.contains(stem)
         };
 
         let all_names = self.application.names_of(key);
-        let names_secret = |name: &String| names::has_secret_word(name) && !names::mentions_database(name);
+        let names_secret = |name: &String| names::has_secret_word(name) && !family.is_in(name);
         key != password_key
             && all_names.iter().any(names_secret)
             && !self.stems(key, Part::Password).iter().any(is_own)
@@ -147,7 +167,9 @@ impl TemplateBuilder<'_> {
         found: &ConnectionString<'_>,
     ) -> Result<Option<String>, UserError> {
         let Login { user, password, .. } = self.login;
-        let is_other = |part, value| found.field(part).is_some_and(|field| !field.is(value));
+        let is_default_user = |field: &Field<'_>| user.is_empty() && field.is("default");
+        let is_other =
+            |part, value| found.field(part).is_some_and(|field| !field.is(value) && !is_default_user(field));
         if is_other(Part::User, user) && key == self.login.password_key {
             return Err(UserError::usage(format!("the key {key} logs in as another user than --user names")));
         }
@@ -174,7 +196,10 @@ impl TemplateBuilder<'_> {
             template += &self.replacement(field);
             end = field.span.end;
         }
-        Ok(Some(template + &literal(&text[end..])))
+        // A password file can have further lines appended, so its line keeps its end.
+        let has_line_end =
+            key.contains("pgpass") && self.application.secret.data[key].expose().ends_with(b"\n");
+        Ok(Some(template + &literal(&text[end..]) + if has_line_end { "\n" } else { "" }))
     }
 
     fn replacement(&self, field: &Field<'_>) -> String {
@@ -191,7 +216,7 @@ impl TemplateBuilder<'_> {
         self.action(if is_user { "username" } else { "password" }, filters)
     }
 
-    fn action(&self, output: &str, filters: &str) -> String {
+    pub(super) fn action(&self, output: &str, filters: &str) -> String {
         format!("{{{{ .{}{output}{filters} }}}}", self.prefix)
     }
 
@@ -242,7 +267,7 @@ fn is_distinctive(value: &str) -> bool {
 
 /// Escapes `text` so that a template outputs it unchanged. A final brace is escaped too, because it would join the
 /// delimiter of a following action.
-fn literal(text: &str) -> String {
+pub(super) fn literal(text: &str) -> String {
     match text.strip_suffix('{') {
         Some(start) => literal(start) + r#"{{ "{" }}"#,
         None => text.replace("{{", r#"{{ "{{" }}"#),

@@ -8,6 +8,7 @@ use coffer_runtime::random::SystemRandom;
 use serde_json::{Value as Json, json};
 
 use super::*;
+use crate::owner::Owner;
 use crate::proposal::Destination;
 
 const PASSWORD: &str = "p@ss/w:rd #1+é%";
@@ -34,6 +35,7 @@ fn flags(words: &str) -> Choices {
             "--password-key" => choices.password_key = Some(value()),
             "--keep-key" => choices.keep_key.push(value()),
             "--role" => choices.role = true,
+            "--in-place" => choices.in_place = true,
             _ => panic!("{flag}"),
         }
     }
@@ -121,10 +123,7 @@ fn a_connection_string_gets_the_new_login_and_keeps_everything_else() {
             proposal.external_secret,
             advice(&application, &proposal)
         );
-        assert!(
-            [old, &proposal.login.password, "hunter2"].iter().all(|it| !printed.contains(it)),
-            "{printed}"
-        );
+        assert!([old, PASSWORD, "hunter2"].iter().all(|it| !printed.contains(it)), "{printed}");
     }
 }
 
@@ -241,7 +240,7 @@ fn the_server_is_taken_from_the_variables_of_those_who_read_the_password() {
     application
         .config_maps
         .insert("settings".to_owned(), settings.map(|(a, b)| (a.to_owned(), b.to_owned())).into());
-    application.services.insert("pg".to_owned());
+    application.services.insert("pg".to_owned(), json!({}));
 
     let proposal = Proposal::new(&application, &flags("")).unwrap();
     let expected = json!({"engine": "postgresql", "host": "pg.ns.svc", "port": 5432, "database": "orders",
@@ -253,17 +252,26 @@ fn the_server_is_taken_from_the_variables_of_those_who_read_the_password() {
 #[test]
 fn what_is_missing_or_ambiguous_names_its_flag() {
     let two_hosts = format!("postgresql://shop:{ENCODED}@one,two/shop");
-    let cases: [(Values<'_>, &str, &str); 6] = [
+    let cases: [(Values<'_>, &str, &str); 7] = [
         (&[("token", "hunter2")], SERVER, "add --password-key KEY; its keys are: token"),
         (
             &[("a-pass", "hunter2"), ("b-pass", PASSWORD)],
             SERVER,
-            "in a-pass, b-pass\n  choose with --password-key",
+            "in a-pass, b-pass\n  add --password-key KEY",
         ),
-        (&[("password", PASSWORD)], "", "add --engine"),
+        (
+            &[("password", PASSWORD)],
+            "",
+            "add --engine postgresql|mysql|redis --host HOST --database NAME --user NAME",
+        ),
+        (
+            &[("a-pass", "hunter2"), ("b-pass", PASSWORD)],
+            "--engine mysql",
+            "add --password-key KEY --host HOST --database NAME --user NAME",
+        ),
         (&[("password", PASSWORD)], "--engine mysql", "add --host"),
         (&[("password", PASSWORD)], "--engine mysql --host db:3306", "give a port with --port"),
-        (&[("url", &two_hosts)], "", "choose with --host"),
+        (&[("url", &two_hosts)], "", "found more than one host, in url\n  add --host"),
     ];
     for (values, words, expected) in cases {
         let text = error(&application(values, &[]), words);
@@ -302,7 +310,10 @@ fn a_secret_is_never_taken_for_the_name_of_the_database_or_the_user() {
 fn a_product_whose_name_contains_a_word_for_a_secret_still_shows_its_database() {
     let values = [("KEYCLOAK_DATABASE_NAME", "realms"), ("PASSBOLT_DB_USER", "shop"), ("password", PASSWORD)];
     let proposal = Proposal::new(&application(&values, &[]), &flags("--engine mysql --host m")).unwrap();
-    assert_eq!((&*proposal.login.database, &*proposal.login.user), ("realms", "shop"));
+    assert_eq!(
+        (&proposal.generator["spec"]["database"], &proposal.generator["spec"]["user"]),
+        (&json!("realms"), &json!("shop"))
+    );
 }
 
 #[test]
@@ -412,7 +423,7 @@ fn an_account_of_mysql_keeps_its_name_and_the_advice_begins_with_the_price() {
     assert_eq!(proposal.external_secret["metadata"]["annotations"]["coffer.dev/keep-for"], "24h");
     let text = advice(&application, &proposal);
     assert!(text.lines().next().unwrap().ends_with("will revoke its present password."), "{text}");
-    assert!(text.contains("add --role") && !text.contains("will not recognize"), "{text}");
+    assert!(text.contains("use --role") && !text.contains("will not recognize"), "{text}");
 }
 
 #[test]
@@ -421,20 +432,15 @@ fn a_secret_that_another_program_writes_gets_a_new_target() {
         (json!({"annotations": {"meta.helm.sh/release-name": "shop"}}), "Helm"),
         (json!({"labels": {"kustomize.toolkit.fluxcd.io/name": "apps"}}), "Flux"),
         (json!({"managedFields": [{"manager": "argocd-controller"}]}), "Argo CD"),
-        (
-            json!({"ownerReferences": [{"kind": "SealedSecret", "name": "db", "controller": true}]}),
-            "SealedSecret/db",
-        ),
     ] {
-        let mut application = application(&[("password", PASSWORD)], &[]);
-        application.secret.metadata = serde_json::from_value(metadata).unwrap();
-        application.secret.metadata.name = Some("db".to_owned());
-
+        let application = owned(application(&[("password", PASSWORD)], &[]), metadata, &[]);
         let proposal = Proposal::new(&application, &flags(SERVER)).unwrap();
         assert_eq!(proposal.external_secret["spec"]["target"]["name"], "db-rotating");
         let text = advice(&application, &proposal);
         assert!(
-            text.contains(&format!("because {writer} writes it")) && text.contains("Point the chart at"),
+            text.contains(&format!("because {writer} writes it"))
+                && text.contains("Point the chart at")
+                && !text.contains("remove Secret"),
             "{text}"
         );
     }
@@ -487,5 +493,190 @@ fn an_external_secret_without_a_template_keeps_its_keys_and_another_generator_it
     assert!(matches!(&proposal.destination, Destination::Edited(edit) if edit.keeps_schedule));
 
     let application = with_external_secret(&[("DB_PASSWORD", PASSWORD)], spec.clone());
-    assert!(error(&application, SERVER).contains("has a DatabaseLogin already"));
+    assert!(error(&application, SERVER).contains("of the kind DatabaseLogin already"));
+}
+
+/// Gives the Secret of `application` this `metadata`, in a namespace with these Clusters of CloudNativePG.
+fn owned(mut application: Application, mut metadata: Json, clusters: &[Json]) -> Application {
+    (metadata["name"], metadata["namespace"]) = ("db".into(), "ns".into());
+    application.secret.metadata = serde_json::from_value(metadata).unwrap();
+    application.owner = Owner::of(&application.secret, clusters);
+    application
+}
+
+fn owner(version: &str, kind: &str) -> Json {
+    json!({"ownerReferences": [{"apiVersion": version, "kind": kind, "name": "pg", "controller": true}]})
+}
+
+fn cloud_native_secret() -> Application {
+    let password = "Made7UpValue41x";
+    let [uri, full_uri] = ["pg-rw.ns", "pg-rw.ns.svc.cluster.local"]
+        .map(|host| format!("postgresql://app:{password}@{host}:5432/app"));
+    let line = format!("pg-rw:5432:app:app:{password}\n");
+    let values = [
+        ("fqdn-uri", &*full_uri),
+        ("host", "pg-rw"),
+        ("password", password),
+        ("pgpass", &line),
+        ("uri", &uri),
+        ("username", "app"),
+    ];
+    application(&values, &[])
+}
+
+#[test]
+fn each_form_of_one_login_gets_a_template() {
+    let mut application = cloud_native_secret();
+    let celery = "db+postgresql://app:Made7UpValue41x@pg-rw/app".to_owned();
+    let redis = "redis://:Made7UpValue41x@cache".to_owned();
+    application
+        .secret
+        .data
+        .extend([("BROKER_URL".to_owned(), celery.into()), ("SESSIONS".to_owned(), redis.into())]);
+
+    let proposal = Proposal::new(&application, &flags("")).unwrap();
+    assert_eq!(proposal.generator["spec"]["host"], "pg-rw.ns.svc.cluster.local");
+    let written = rendered(&proposal, &[("username", "app_a"), ("password", "new")]);
+    assert_eq!(
+        Vec::from_iter(written.iter().map(|it| &it.1)),
+        [
+            "db+postgresql://app_a:new@pg-rw/app",
+            "postgresql://app_a:new@pg-rw.ns.svc.cluster.local:5432/app",
+            "new",
+            "pg-rw:5432:app:app_a:new\n",
+            "postgresql://app_a:new@pg-rw.ns:5432/app",
+            "app_a",
+        ]
+    );
+}
+
+#[test]
+fn the_secret_of_a_controller_is_neither_changed_nor_deleted() {
+    let named =
+        json!({"metadata": {"name": "pg"}, "spec": {"bootstrap": {"initdb": {"secret": {"name": "db"}}}}});
+    for (metadata, clusters) in [
+        (owner("postgresql.cnpg.io/v1", "Cluster"), vec![]),
+        (json!({}), vec![named]),
+        (owner("bitnami.com/v1alpha1", "SealedSecret"), vec![]),
+        (json!({"labels": {"application": "spilo"}}), vec![]),
+    ] {
+        let application = owned(cloud_native_secret(), metadata, &clusters);
+        let proposal = Proposal::new(&application, &flags("")).unwrap();
+        assert_eq!(proposal.generator["spec"]["role"], "app");
+        assert_eq!(proposal.external_secret["spec"]["target"]["name"], "db-rotating");
+
+        let text = advice(&application, &proposal);
+        assert!(
+            text.contains("Do not change or delete it") && text.contains(r#"data: (.data | {"host"})"#),
+            "{text}"
+        );
+        assert!(!text.contains("remove Secret") && !text.contains("PASSWORD NULL"), "{text}");
+    }
+}
+
+#[test]
+fn a_fixed_name_is_changed_by_whoever_owns_the_password() {
+    let proposal = Proposal::new(&cloud_native_secret(), &flags("--in-place --tls-mode verify-ca")).unwrap();
+    assert_eq!(proposal.generator["spec"]["user"], "app");
+    assert_eq!(proposal.generator["spec"]["tls"]["caProvider"]["name"], "db-ca");
+
+    let application = owned(cloud_native_secret(), owner("postgresql.cnpg.io/v1", "Cluster"), &[]);
+    let proposal = Proposal::new(&application, &flags("--in-place")).unwrap();
+    assert_eq!(proposal.generator["kind"], "Password");
+    assert_eq!(proposal.external_secret["spec"]["target"]["name"], "db");
+    assert_eq!(
+        proposal.external_secret["metadata"]["annotations"]["coffer.dev/check-login"],
+        "postgresql://pg-rw.ns.svc:5432/app?sslmode=verify-full after-delivery password-key=password username-key=username ca-secret=pg-ca"
+    );
+
+    let application = owned(cloud_native_secret(), owner("example.com/v1", "Database"), &[]);
+    assert!(error(&application, "--in-place").contains("Database/pg writes Secret db"));
+}
+
+#[test]
+fn a_redis_server_that_reads_the_secret_is_found_by_its_service() {
+    let mut container = env(&[("REDIS_PASSWORD", "key:password")]);
+    (container["image"], container["ports"]) = ("valkey/valkey:9".into(), json!([{"containerPort": 6379}]));
+    let mut server = workload("StatefulSet", "cache", container);
+    server["spec"]["template"]["metadata"] = json!({"labels": {"app": "cache"}});
+    let client = workload("Deployment", "web", env(&[("CACHE_URL", "key:CACHE_URL")]));
+    let url = format!("redis://:{ENCODED}@cache:6379/1");
+    let values = [("CACHE_URL", &*url), ("password", PASSWORD)];
+    assert!(
+        error(&application(&values, std::slice::from_ref(&client)), "--engine redis")
+            .contains("no Redis server")
+    );
+
+    let mut application = application(&values, &[server, client]);
+    for (name, address) in [("a-headless", "None"), ("cache", "10.0.0.7")] {
+        let spec = json!({"clusterIP": address, "selector": {"app": "cache"}, "ports": [{"port": 6379}]});
+        application.services.insert(name.to_owned(), spec);
+    }
+    assert!(Proposal::new(&application, &flags("--engine redis")).is_ok());
+    let proposal = Proposal::new(&application, &flags("")).unwrap();
+    let check = &proposal.external_secret["metadata"]["annotations"]["coffer.dev/check-login"];
+    assert_eq!(check, "redis://cache.ns.svc:6379 after-delivery password-key=password");
+    assert_eq!(
+        Vec::from_iter(rendered(&proposal, &[("password", "new")]).iter().map(|it| &it.1)),
+        ["redis://:new@cache:6379/1", "new"]
+    );
+    let text = advice(&application, &proposal);
+    assert!(
+        text.contains("StatefulSet/cache runs the server") && text.contains("loses all its data"),
+        "{text}"
+    );
+    assert!(!text.contains("ignored-secrets") && !text.contains("CREATE"), "{text}");
+}
+
+#[test]
+fn an_administrator_changes_its_own_password_at_the_server_of_its_database_login() {
+    let mut application = application(&[("password", PASSWORD), ("username", "coffer")], &[]);
+    let tls = json!({"mode": "verify-ca", "caBundle": "Q0E="});
+    let spec = json!({"engine": "postgresql", "host": "pg", "database": "shop", "role": "shop", "adminSecretRef": {"name": "db"}, "tls": tls});
+    application.administered = vec![json!({"metadata": {"name": "shop"}, "spec": spec})];
+
+    let proposal = Proposal::new(&application, &flags("")).unwrap();
+    let itself = json!({"name": "db", "username": "coffer", "passwordKey": "password"});
+    let expected = json!({"engine": "postgresql", "host": "pg", "port": 5432, "database": "shop", "user": "coffer", "adminSecretRef": itself, "tls": tls});
+    assert_eq!(proposal.generator["spec"], expected);
+    assert!(advice(&application, &proposal).contains("Keep a second administrator"));
+}
+
+#[test]
+fn an_access_key_needs_only_its_user() {
+    let values = [
+        ("AWS_ACCESS_KEY_ID", "AKIAMADEUP"),
+        ("AWS_REGION", "eu-west-1"),
+        ("AWS_SECRET_ACCESS_KEY", "hunter2-hunter2"),
+        ("SECRET_KEY", "other"),
+    ];
+    let application = application(&values, &[]);
+    assert!(error(&application, "").ends_with("add --user NAME"));
+
+    let proposal = Proposal::new(&application, &flags("--user uploads")).unwrap();
+    assert_eq!(
+        (&proposal.generator["kind"], &proposal.generator["spec"]["region"]),
+        (&json!("AccessKey"), &json!("eu-west-1"))
+    );
+    let written = rendered(&proposal, &[("access_key_id", "id"), ("secret_access_key", "secret")]);
+    assert_eq!(
+        written,
+        [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")]
+            .map(|(a, b)| (a.to_owned(), b.to_owned()))
+    );
+}
+
+#[test]
+fn a_revocation_is_promised_only_for_a_password_that_the_generator_finds() {
+    let jdbc = format!("jdbc:mariadb://db/shop?user=shop&password={ENCODED}");
+    for (key, value, is_promised) in [("URL", &*jdbc, true), ("pw", PASSWORD, false)] {
+        let application = application(&[(key, value)], &[]);
+        let words = format!("--engine mysql --host db --database shop --user shop --password-key {key}");
+        let text = advice(&application, &Proposal::new(&application, &flags(&words)).unwrap());
+        assert_eq!(
+            (text.contains("will revoke"), text.contains("will not recognize")),
+            (is_promised, !is_promised),
+            "{text}"
+        );
+    }
 }

@@ -17,6 +17,8 @@ struct Details {
     column: usize,
     phase: Phase,
     message: String,
+    /// Whether the error is at a field with a hyphen, such as `.db-user`.
+    is_at_hyphen: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +33,16 @@ impl Error {
         let before = context.source.get(..offset).unwrap_or(context.source);
         let line = 1 + memchr::memchr_iter(b'\n', before).count();
         let column = before.iter().rev().take_while(|byte| **byte != b'\n').count();
-        Self(Box::new(Details { name: context.name.to_owned(), line, column, phase, message }))
+        let field = context.source.get(offset..).and_then(|it| it.strip_prefix(b"."));
+        let after_name =
+            field.and_then(|it| it.iter().find(|byte| !byte.is_ascii_alphanumeric() && **byte != b'_'));
+        let is_at_hyphen = phase == Phase::Parse && after_name == Some(&b'-');
+        Self(Box::new(Details { name: context.name.to_owned(), line, column, phase, message, is_at_hyphen }))
+    }
+
+    /// Advice that Go's message lacks. It quotes nothing of the template.
+    pub fn remedy(&self) -> Option<&'static str> {
+        self.0.is_at_hyphen.then_some(r#"read a key with a hyphen as {{ index . "KEY" }}"#)
     }
 
     /// Whether the template is invalid whatever its data.

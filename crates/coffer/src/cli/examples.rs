@@ -62,6 +62,7 @@ const EXAMPLES: &[(&[&str], &[Example])] = &[
                 "Name the server, if they do not show it",
                 "coffer setup secret/db --engine postgresql --host db.example.com > rotation.yaml",
             ),
+            ("Keep the name of a PostgreSQL user", "coffer setup secret/db --in-place > rotation.yaml"),
         ],
     ),
     (

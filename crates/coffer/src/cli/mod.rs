@@ -74,7 +74,7 @@ pub(crate) enum Command {
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value, one at a time
     Restart(Restart),
-    /// Print the manifests that give an existing Secret a rotating database login
+    /// Print the manifests that rotate the login or access key in an existing Secret
     Setup(Box<crate::cmd::setup::flags::Setup>),
     /// Deliver a new credential, restart its holders, and revoke the old one if possible
     Rotate(crate::cmd::rotate::flags::Rotate),

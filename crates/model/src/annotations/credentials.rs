@@ -16,6 +16,8 @@ use crate::{Object, eso};
 pub const PREFIX: &str = "coffer.dev/credentials-";
 /// The key in [`Credentials::entries`] that stands for all leases that were read from stores.
 pub const STORES: &str = "stores";
+/// The key of the entry that says when a store will next replace one of the values by itself.
+pub const STORE_SCHEDULE: &str = "store-schedule";
 /// The annotation of a GeneratorState that says where its credential was delivered. It also has the state's own `uid`,
 /// by which a copied or restored state is recognized.
 pub const NOTE: &str = "coffer.dev/credential";
@@ -126,6 +128,9 @@ pub struct Credential {
     /// The credential's validity at the time of its issue, or `None` if it does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<Term>,
+    /// When the store will replace the value by itself, as it does the password of a static role.
+    #[serde(default, with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Timestamp>,
     /// Whether a replacement would expire at the same time, so that replacing the credential early gains nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,
@@ -181,6 +186,11 @@ impl Credentials {
         self.entries.values().filter_map(|credential| Some(credential.term?.expires)).min()
     }
 
+    /// Whether a credential expires, or its store will replace it.
+    pub fn has_deadline(&self) -> bool {
+        self.entries.values().any(|it| it.term.is_some() || it.changes.is_some())
+    }
+
     /// Returns the names of the credentials' GeneratorStates.
     pub fn states(&self) -> impl Iterator<Item = &str> {
         self.entries.values().map(|credential| credential.state.as_str()).filter(|name| !name.is_empty())
@@ -193,6 +203,7 @@ impl Credential {
         Self {
             since: time::whole(since),
             term,
+            changes: None,
             fixed: false,
             state: String::new(),
             lease: None,

@@ -35,7 +35,7 @@ pub fn ignores_secret(annotations: &crate::Labels, secret: &str) -> bool {
     annotations.get(IGNORED_SECRETS).is_some_and(|list| list.split(',').any(|it| it.trim() == secret))
 }
 
-/// The result of the login check that ran just before the target got its values.
+/// The result of the login check of the values that the target has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checked {
     /// The server has accepted the new values.
@@ -43,6 +43,8 @@ pub enum Checked {
     /// The server has accepted the new values and rejected the previous ones, so every workload needs the new ones at
     /// once.
     CutOver,
+    /// The server takes the values from the target, and has yet to accept them. Until then, no client gets them.
+    Pending,
 }
 
 impl Checked {
@@ -50,7 +52,9 @@ impl Checked {
     /// the check.
     pub fn of(metadata: &ObjectMeta) -> Option<Self> {
         let found = metadata.annotations.as_ref()?.get(RESULT)?;
-        [Self::Accepted, Self::CutOver].into_iter().find(|it| it.text(metadata).as_ref() == Some(found))
+        [Self::Accepted, Self::CutOver, Self::Pending]
+            .into_iter()
+            .find(|it| it.text(metadata).as_ref() == Some(found))
     }
 
     /// Records this result in a target's metadata, which must already have its [`HASH_ANNOTATION`].
@@ -64,6 +68,7 @@ impl Checked {
         let name = match self {
             Self::Accepted => "accepted",
             Self::CutOver => "cut-over",
+            Self::Pending => "pending",
         };
         Some(format!("{name} {}", metadata.annotations.as_ref()?.get(HASH_ANNOTATION)?))
     }

@@ -256,6 +256,9 @@ pub struct Generation {
     /// once.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cut_over: bool,
+    /// Set while a server that takes these values from the target has not accepted them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unaccepted: Option<Unaccepted>,
     /// The time after which open sessions of earlier logins no longer delay the rotation to this generation.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub sessions_deadline: Option<Timestamp>,
@@ -360,6 +363,16 @@ impl Generation {
             && !self.failed
             && self.expires.is_none_or(|expires| now < expires)
     }
+}
+
+/// Why the server has not accepted values whose login is checked after their delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Unaccepted {
+    /// The server may still accept them. Only its own workload is restarted.
+    Awaited,
+    /// The time for that has passed, and the earlier values still work.
+    TimedOut,
 }
 
 /// Something that a person should know about a workload of the rotation's own namespace.

@@ -157,7 +157,7 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
         managed: object.label(MANAGED_LABEL) == "true",
         created_by: object.label(OWNER_LABEL).to_owned(),
         lifetime: Lifetime::of(&object.metadata).map(Box::new),
-        has_credentials: Credentials::all(&object.metadata).any(|record| record.expires().is_some()),
+        has_credentials: Credentials::all(&object.metadata).any(|record| record.has_deadline()),
         controller: owners
             .into_iter()
             .find(|owner| owner.controller == Some(true))

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use coffer_lang::label_selector::LabelSelector;
 use coffer_model::Labels;
 use coffer_model::secret::SecretMap;
+
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Reference;
 use coffer_types::SecretBytes;
@@ -76,12 +77,27 @@ pub struct Inquiry {
     pub ignored: Vec<SecretBytes>,
     /// Whether the Secret was deleted for good. Only the holders of `issued` count then, and nothing is restarted.
     pub is_deleted: bool,
+    /// The host of a server that takes its password from the Secret, while it has yet to accept the current value. Only
+    /// the workloads behind that Service are restarted then.
+    pub awaited_server: Option<String>,
+}
+
+/// A planned change after which the password in a Secret stops working at once.
+pub struct CutOver {
+    /// The Secret.
+    pub secret: ObjectKey,
+    /// The keys that contain the password.
+    pub keys: Vec<String>,
+    /// The password that will end.
+    pub password: SecretBytes,
+    /// Whether every program reads its mounted files again, as `coffer.dev/files-reread` declares.
+    pub rereads_files: bool,
 }
 
 impl Inquiry {
     /// Whether the earlier credential keeps working, so that a workload loses nothing by waiting for its turn.
     pub fn is_paced(&self) -> bool {
-        !self.is_urgent && !self.is_cut_over
+        !self.is_urgent && !self.is_cut_over && self.awaited_server.is_none()
     }
 }
 
@@ -90,6 +106,10 @@ impl Inquiry {
 pub trait Holders: Send + Sync {
     /// Creates the [`Inspection`] for `inquiry`. This sends no request.
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection>;
+
+    /// Describes a holder of the password that would not get a new one right after `cut_over`, with its remedy. A
+    /// failed search counts as one.
+    async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String>;
 
     /// Whether a pod that has not ended uses `secret`. `None` if the lookup fails.
     async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool>;

@@ -20,7 +20,7 @@ use super::ledger::{self, Ledger, Records};
 use super::plan::previous::Reserved;
 use super::plan::sessions::SessionFacts;
 use super::plan::when_unused::{self, Refreshes, RotationFacts};
-use super::plan::{self, Action, Observed, Occasion, Plan, Returned, history};
+use super::plan::{self, Action, Observed, Occasion, Plan, Returned, after_delivery, history};
 use crate::generated::provenance::Provenance;
 
 /// What one step of a rotation returns to the ExternalSecret's controller.
@@ -119,6 +119,10 @@ impl Rotator<'_> {
         if let Some(target) = target.as_mut().filter(|_| has_target_values) {
             let check = owner.check_predecessor(&self.searches.predecessor_checks, &mut companion, target);
             next_check = Box::pin(check).await.map_err(Failure::Transient)?;
+
+            // A server that takes its password from the target has to accept it before any client restarts.
+            let check = owner.await_server(&self.searches.after_delivery_checks, &mut companion, target);
+            next_check = Box::pin(check).await.map_err(Failure::Transient)?.or(next_check);
         }
 
         Box::pin(owner.erase_rejected_leak(&companion, &stored)).await;
@@ -273,6 +277,8 @@ impl Rotator<'_> {
         is_delivered: bool,
     ) -> Result<bool, Failure> {
         let owner = self.owner;
+        let due_undo = after_delivery::due_undo(&companion.record, owner.shared.clock.now());
+        companion.undo = companion.undo.take().or(due_undo.map(|number| number.to_string()));
         let request = companion.undo.clone();
         // Values from a predecessor or a backup count too. They are about to be replaced, and pods may have them.
         let is_generated =

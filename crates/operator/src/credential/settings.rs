@@ -29,7 +29,9 @@ pub(crate) fn errors(object: &ExternalSecret, spec: &Spec) -> Vec<Mistake> {
         );
         errors.push(Mistake::invalid_annotation(RETIRE, message));
     }
-    if let Err(message) = Setting::of(object) {
+    if let Err(message) =
+        Setting::of(object).and_then(|it| it.map_or(Ok(()), |it| it.require_supported_scheme(spec)))
+    {
         errors.push(Mistake::invalid_annotation(CHECK, message));
     }
     errors

@@ -17,6 +17,7 @@ use super::observe::Target;
 use super::refusal::named;
 use super::target::{self, Wanted};
 use crate::context::shared::FIELD_MANAGER;
+use crate::credential::act::in_place::PasswordChange;
 use crate::credential::act::issue::Delivery;
 use crate::credential::ledger::owner::is_annotated;
 use crate::generated::{Generation, Location, Stored};
@@ -26,14 +27,15 @@ use crate::internal::retention::{Note, Origin};
 
 impl Controller {
     /// Performs the actions that a refresh has decided on, in order, and stops at the first one that fails. Returns how
-    /// the refresh has ended. `stored` is the record of the generated values.
+    /// the refresh has ended. `stored` is the record of the generated values. `in_place` is the change on the server
+    /// that directly precedes the write.
     ///
     /// `fingerprint` identifies the rendered content. It is cached with the written Secret, so that a later refresh
     /// with the same content need not read that Secret.
     pub(super) async fn act(
         &self,
         (object, spec): (&ExternalSecret, &Spec),
-        Decision { actions, ending }: Decision,
+        (Decision { actions, ending }, mut in_place): (Decision, Option<PasswordChange>),
         target: &Target,
         stored: &mut Stored,
         fingerprint: Option<u64>,
@@ -83,7 +85,14 @@ impl Controller {
                 // Write the Secret. An immutable one that exists keeps its values, so nothing is delivered to it.
                 Action::Write(wanted) => {
                     let fingerprint = fingerprint.filter(|_| ending == Ending::Synced);
-                    self.put(object, target.secret.as_ref(), *wanted, fingerprint).await.map(|uid| {
+                    let existing = target.secret.as_ref();
+                    let written = match in_place.take() {
+                        Some(change) => {
+                            Box::pin(self.change_and_put(object, change, existing, *wanted)).await
+                        }
+                        None => self.put(object, existing, *wanted, fingerprint).await,
+                    };
+                    written.map(|uid| {
                         target_uid = uid;
                         end.binding = Some(object.target().name);
                         if target.secret.is_none() || !spec.target.immutable {
@@ -158,7 +167,7 @@ impl Controller {
     ///
     /// `own` is the part of `secret` that `object` writes, and `fingerprint` identifies the rendered content. Both are
     /// remembered, so that later reconciles can detect drift and skip needless reads.
-    async fn put(
+    pub(super) async fn put(
         &self,
         object: &ExternalSecret,
         current: Option<&Secret>,

@@ -23,7 +23,7 @@ use crate::generated::writer;
 /// The pause after the first failed login check. It triples with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause between two login checks while the server is unreachable.
-const MAX_OUTAGE_PAUSE: Duration = Duration::from_secs(60);
+pub(super) const MAX_OUTAGE_PAUSE: Duration = Duration::from_secs(60);
 /// The longest pause between two login checks while the server rejects the login.
 pub(super) const MAX_PAUSE: Duration = QUIET_TIME;
 
@@ -154,7 +154,7 @@ impl Controller {
 
     /// Makes refreshes wait after a failed login check, longer after each failure and up to `longest`. `watched` is the
     /// present credential. The wait ends early once the server rejects it.
-    fn pause(&self, object: &ExternalSecret, longest: Duration, watched: Option<Probe>) {
+    pub(super) fn pause(&self, object: &ExternalSecret, longest: Duration, watched: Option<Probe>) {
         let version = self.pause_version(object);
         let now = self.shared.clock.monotonic();
         self.with_memory(object, |memory| {
@@ -216,6 +216,6 @@ fn delay_of(object: &ExternalSecret, spec: &Spec, changes: &[Change]) -> Option<
     Some(Delay { length: delayed.iter().max()?.0.min(limit), digest: hash::digest(&delayed) })
 }
 
-fn undelivered(why: String) -> End {
+pub(super) fn undelivered(why: String) -> End {
     failed(Ending::LoginFailed, &why).with_message(why)
 }

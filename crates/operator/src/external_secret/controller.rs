@@ -89,6 +89,12 @@ pub(super) struct Memory {
     pub(super) checks: Option<Box<Checks>>,
     /// The exact time of the last refresh; the object holds whole seconds.
     pub(super) refreshed: Option<Timestamp>,
+    /// When the last successful refresh ended.
+    pub(super) read: Option<Timestamp>,
+    /// Whether the server has rejected a value from a store, which has not been read since.
+    pub(super) is_rejected: bool,
+    /// Whether a change of a password in place may be unfinished, although the cache does not show its record.
+    pub(super) is_changing: bool,
     /// Set while its Secret is being written, because the watch event can arrive before the response.
     pub(super) writing: Option<Writing>,
     /// Whether its Secret may have credentials that the cache does not show yet.
@@ -256,6 +262,10 @@ impl TargetWriter for Controller {
     async fn before_undo(&self, object: &ExternalSecret) {
         self.discard_undelivered(object).await;
         self.with_memory(object, |memory| (memory.own, memory.secret) = (None, None));
+    }
+
+    fn before_change_in_place(&self, object: &ExternalSecret) {
+        self.with_memory(object, |memory| memory.is_changing = true);
     }
 
     fn after_undo(&self, object: &ExternalSecret, target: &Secret, keys: Box<[String]>) {

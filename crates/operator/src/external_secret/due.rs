@@ -65,11 +65,12 @@ impl Controller {
         let expiring =
             (retries_early_refresh || !credential_status.expiring(now).is_empty()).then_some(Why::Expiring);
 
-        // Return if a refresh is due, and otherwise find the time until the next one. Only a refresh for the interval
-        // or an expiry waits for the `syncWindows` to open.
-        let wait = match machine::observe(&snapshot).or(expiring) {
+        // Return if a refresh is due, and otherwise find the time until the next one. Only a refresh for the interval,
+        // an expiry or a rejection waits for the `syncWindows` to open.
+        let is_rejected = spec.is_periodic() && self.with_memory(object, |memory| memory.is_rejected);
+        let wait = match machine::observe(&snapshot).or(expiring).or(is_rejected.then_some(Why::Rejected)) {
             None => machine::next_look(&snapshot),
-            Some(why @ (Why::Due | Why::Expiring)) => {
+            Some(why @ (Why::Due | Why::Expiring | Why::Rejected)) => {
                 match spec.windows.as_ref().and_then(|windows| windows.blocked_for(now)) {
                     None => return Ok(Due::Now(why)),
                     blocked => blocked,

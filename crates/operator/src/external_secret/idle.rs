@@ -81,7 +81,7 @@ impl Controller {
             }
             end
         } else if let Some(end) = Box::pin(self.rejected_login(object, spec, stored)).await? {
-            if machine::has_reason(status, REJECTED) {
+            if end.ending == Ending::LoginRejected && machine::has_reason(status, REJECTED) {
                 return Ok(());
             }
             end

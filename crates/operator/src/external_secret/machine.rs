@@ -80,6 +80,8 @@ pub(crate) enum Why {
     Drifted,
     /// A credential is about to expire. The other generated values stay.
     Expiring,
+    /// The server rejects a value from a store, which may have a new one. The generated values stay.
+    Rejected,
 }
 
 /// Why a refresh is due, as far as the ExternalSecret alone shows. With `None`, only drift could still cause one.
@@ -241,6 +243,13 @@ pub(crate) enum Ending {
     ConsumerWouldFail,
     /// New values wait for an unfinished rotation. The target has working ones.
     AwaitsRotation,
+    /// A change in place waits, because a holder of the present password could not get the new one.
+    AwaitsHolders {
+        /// Whether the ExternalSecret has written its target before.
+        has_synced: bool,
+    },
+    /// A password may have changed on its server, and the target does not have it yet.
+    ChangeUnfinished,
     /// The API server denied a request that the refresh or the deletion has to wait for.
     Denied,
     /// A new credential waits for its `deliveryDelay`.
@@ -387,6 +396,16 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
             row(false, CONSUMER_WOULD_FAIL, "the first delivery waits", false, Next::BackOff)
         }
         Ending::AwaitsRotation => row(true, WAITING, "the refresh waits", false, Next::AtIntervalAsFailed),
+        Ending::AwaitsHolders { has_synced } => {
+            row(has_synced, WAITING, "the refresh waits", false, Next::BackOff)
+        }
+        Ending::ChangeUnfinished => row(
+            false,
+            "PasswordChangeUnfinished",
+            "the change of the password is unfinished",
+            false,
+            Next::BackOff,
+        ),
         Ending::Denied => row(false, SYNC_ERROR, "the operator's request was denied", false, Next::BackOff),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },
     }

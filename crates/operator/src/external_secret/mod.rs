@@ -23,6 +23,7 @@ mod first_look;
 pub(crate) mod generic;
 mod idle;
 mod ignored;
+mod in_place;
 mod indexes;
 mod loss;
 pub(crate) mod machine;

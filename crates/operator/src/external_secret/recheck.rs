@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::login::REJECTED;
+use coffer_model::annotations::login::{CHECK, Checked, REJECTED};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::Relation;
@@ -11,16 +11,17 @@ use coffer_resolver::managed;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
+use coffer_runtime::queue::Urgency;
 use coffer_types::time::rfc3339;
 use serde_json::json;
 
 use super::check::MAX_PAUSE;
 use super::controller::Controller;
-use super::end::End;
+use super::end::{End, failed};
 use super::machine::{self, Ending};
 use crate::context::schedule;
 use crate::credential::ledger;
-use crate::credential::ledger::owner::check_interval;
+use crate::credential::ledger::owner::{check_interval, is_annotated};
 use crate::credential::observe::login::{Checks, Probe, Setting};
 use crate::generated::{Entry, Stored};
 use crate::generator::{self, Resolved};
@@ -47,7 +48,7 @@ struct CheckResult {
 
 impl Controller {
     /// Logs in with the credentials in the target if their periodic check is due. Returns the failure to report while
-    /// the server rejects them.
+    /// the server rejects them, or `coffer.dev/check-login` finds no login among them.
     pub(super) async fn rejected_login(
         &self,
         object: &ExternalSecret,
@@ -59,7 +60,13 @@ impl Controller {
         let interval = check_interval(&self.shared, Some(object));
         let entries = stored.current().into_iter().flat_map(|it| &it.entries);
         let entries = Vec::from_iter(entries.filter(|it| it.revocable && !it.opaque));
-        let annotated = self.annotated_login(object, spec).await?;
+        let annotated = match self.annotated_login(object, spec).await?.transpose() {
+            Ok(annotated) => annotated,
+            Err(why) => {
+                let why = format!("the annotation {CHECK} does not fit the values of the target: {why}");
+                return Ok(Some(failed(Ending::SpecRefused, &why).with_message(why)));
+            }
+        };
         if interval.is_zero() || (entries.is_empty() && annotated.is_none()) {
             if self.with_memory(object, |memory| memory.checks.take()).is_some() {
                 self.shared.metrics.rotations.set_last_check(&object.key, None);
@@ -95,6 +102,13 @@ impl Controller {
         if checks.next.is_some_and(|next| next <= now) {
             let result = self.try_current(object, spec, &entries, annotated.map(|(probe, _)| probe)).await?;
             is_replaceable = result.as_ref().is_some_and(|it| it.is_replaceable);
+            // The store may have rotated the credential. The pauses between the checks are the back-off of these reads.
+            if spec.reads_stores()
+                && result.as_ref().is_some_and(|it| matches!(it.outcome, Outcome::Rejected(_)))
+            {
+                self.with_memory(object, |memory| memory.is_rejected = true);
+                self.queue.add(object.key.clone(), object.lane(), Urgency::Fresh);
+            }
             if result.as_ref().is_some_and(|it| it.outcome == Outcome::Accepted) {
                 // The alert on this metric expects the operator's own interval.
                 let has_default_interval = interval == self.shared.settings.login_check_interval;
@@ -132,21 +146,29 @@ impl Controller {
     }
 
     /// The login that `coffer.dev/check-login` describes, and a digest of its user name and password. Only the keys
-    /// that `object` has written to the target are used.
+    /// that `object` has written to the target are used. The inner error says why they amount to no login.
     async fn annotated_login(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
-    ) -> Result<Option<(Probe, u64)>, ApiError> {
+    ) -> Result<Option<Result<(Probe, u64), String>>, ApiError> {
         let Ok(Some(setting)) = Setting::of(object) else { return Ok(None) };
         let Some(mut target) = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await? else {
             return Ok(None);
         };
         let own = managed::own_keys(object, spec, &target);
         target.data.retain(|key, _| own.contains(key));
-        let Ok(login) = setting.login(&target.data) else { return Ok(None) };
+        // The rotation itself tries the values that their server has yet to accept.
+        let is_pending = is_annotated(object) && Checked::of(&target.metadata) == Some(Checked::Pending);
+        if is_pending || target.data.is_empty() || !object.is_bound() {
+            return Ok(None);
+        }
+        let login = match setting.login(&target.data) {
+            Ok(login) => login,
+            Err(why) => return Ok(Some(Err(why))),
+        };
         let digest = hash::digest(&(&login.credential.username, login.credential.password.expose()));
-        Ok(Some((Probe::Annotated(Box::new((setting, login))), digest)))
+        Ok(Some(Ok((Probe::Annotated(Box::new((setting, login))), digest))))
     }
 
     /// Logs in with the credential of each of `entries`, and with the `annotated` login. Returns the worst outcome,

@@ -100,6 +100,11 @@ impl Controller {
             return Ok(self.ignore(object));
         }
 
+        // A password that may have changed on its server is delivered first, whatever else has happened since.
+        if let Some(pause) = Box::pin(self.finish_change(object)).await? {
+            return Ok(Outcome::After(pause));
+        }
+
         // Accepting or rejecting a request of `coffer rotate` edits the object, which queues it again.
         let was_requested = Box::pin(self.take_request(object)).await;
         if self.report_denial(object, was_requested).await? {
@@ -183,6 +188,9 @@ impl Controller {
         if other_finalizers.len() == object.finalizers.len() {
             return Ok(Outcome::Done);
         }
+
+        // If this fails, the deletion continues, and the record of the change outlasts it.
+        Box::pin(self.finish_change(object)).await?;
 
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::login::Checked;
 use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
@@ -30,6 +31,7 @@ use super::standing::CredentialStatus;
 use super::{act, generic, restored, target};
 use crate::api::conditions::LACKS_ENTRIES;
 use crate::api::denial::is_denial;
+use crate::credential::act::in_place::PasswordChange;
 use crate::credential::act::issue::{Delivery, Issuer, Run};
 use crate::credential::act::undo::keep_original;
 use crate::credential::ledger::companion;
@@ -110,9 +112,13 @@ impl Controller {
 
         // Write the status.
         let has_expired = credential_status.expires.is_some_and(|expires| expires <= self.shared.clock.now());
-        let values_wait =
-            matches!(end.ending, Ending::LoginFailed | Ending::Delayed { .. } | Ending::AwaitsRotation)
-                || end.ending == Ending::Held && credential_status.hold.is_some();
+        let values_wait = matches!(
+            end.ending,
+            Ending::LoginFailed
+                | Ending::Delayed { .. }
+                | Ending::AwaitsRotation
+                | Ending::AwaitsHolders { .. }
+        ) || end.ending == Ending::Held && credential_status.hold.is_some();
         let outcome =
             self.end(with_unknown_ready.as_deref().unwrap_or(object), end, now, has_expired).await?;
 
@@ -148,9 +154,13 @@ impl Controller {
             | Ending::Held
             | Ending::ConsumerWouldFail
             | Ending::AwaitsRotation
+            | Ending::AwaitsHolders { .. }
             | Ending::TemplateFailed => {
                 let rejection = self.rejected_login(object, spec, stored).boxed().await;
-                End { is_rejected: matches!(rejection, Ok(Some(_))), ..end }
+                End {
+                    is_rejected: matches!(rejection, Ok(Some(End { ending: Ending::LoginRejected, .. }))),
+                    ..end
+                }
             }
             // Like a concurrent write, this is tried again and changes no status.
             Ending::OwnedByExternalSecret if self.awaits_hand_over(object) => Ending::Conflict.into(),
@@ -263,13 +273,15 @@ impl Refresh<'_> {
         let edited = controller
             .with_memory(object, |memory| memory.attempted.replace(attempt))
             .is_some_and(|last| last != attempt);
+        let is_rejected = controller.with_memory(object, |memory| std::mem::take(&mut memory.is_rejected));
         if controller.with_memory(object, |memory| std::mem::take(&mut memory.is_requested)) {
             return Freshness::requested();
         }
 
         let max_age = match why {
             // Somebody changed it and expects what is there now.
-            Why::Changed | Why::Expiring => Duration::ZERO,
+            Why::Changed | Why::Expiring | Why::Rejected => Duration::ZERO,
+            _ if is_rejected => Duration::ZERO,
             Why::NeverSynced | Why::Drifted if edited => Duration::ZERO,
             Why::Due => WINDOW.min(spec.interval / 2),
             Why::NeverSynced | Why::Drifted => WINDOW,
@@ -448,28 +460,20 @@ impl Refresh<'_> {
         // Render the content, and add the description of its credentials that the target gets as an annotation.
         let mut product =
             produce::render(shared, (object, spec), next, values, &sources, target.object()).boxed().await?;
-        product.credentials = credential_status.credentials(run, product.fetched.expires, shared.clock.now());
+        product.credentials = credential_status.credentials(run, &product.fetched, shared.clock.now());
         controller.with_memory(object, |memory| {
             memory.sources = product.templates.as_ref().map(hash::digest);
-            memory.has_credentials |= product.credentials.as_ref().is_some_and(|it| it.expires().is_some());
+            memory.has_credentials |= product.credentials.as_ref().is_some_and(Credentials::has_deadline);
         });
 
         let restores_wiped_values =
             product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
 
-        // If a rotation is taking over from hand-made values, they are saved first so that it can be undone.
-        if let Some(original) = stored.target.as_ref().filter(|_| run.takes_over && !object.is_bound())
-            && let Err(error) =
-                keep_original(shared, object, replaced_values(spec, original, &product)).boxed().await
-        {
-            return Ok(failed(Ending::WriteFailed, error.message));
-        }
-
         // Write the target, and remember the cause for the rotation's history. Requests are annotations that ask for
         // new values. Those that were already served are noted first, so that an event can name the new ones.
         let earlier_requests =
             stored.current().map(|generation| generation.requests.clone()).unwrap_or_default();
-        let written = self.write(stored, &product, target, generators).boxed().await;
+        let written = self.write(stored, &product, target, (run, generators)).boxed().await;
         let trigger = super::standing::trigger(self.why, product.trigger, has_moved(shared, object, spec));
         controller.with_memory(object, |memory| memory.trigger = trigger);
         let mut end = written.unwrap_or_else(|error| failed(Ending::WriteFailed, error.message));
@@ -538,7 +542,7 @@ impl Refresh<'_> {
         stored: &mut Stored,
         product: &Product,
         mut target: Target,
-        generators: &BTreeMap<usize, Resolved>,
+        (run, generators): (&Run, &BTreeMap<usize, Resolved>),
     ) -> Result<End, ApiError> {
         let Self { controller, object, spec, why, credential_status, .. } = self;
         let key = object.target();
@@ -596,10 +600,19 @@ impl Refresh<'_> {
         // Log in with the credentials that have changed, and act only if that passes.
         let changed = |entry| Change::generated(entry, stored.current(), product.generation.as_ref());
         let changes = generators.iter().filter_map(changed).collect();
-        Ok(match self.check(&mut decision, &target, changes).boxed().await {
-            Ok(()) => controller.act((object, spec), decision, &target, stored, fingerprint).await,
-            Err(end) => end,
-        })
+        let in_place = match self.check(&mut decision, &target, changes, run).boxed().await {
+            Ok(in_place) => in_place,
+            Err(end) => return Ok(end),
+        };
+
+        // If a rotation is taking over from hand-made values, they are saved first so that it can be undone.
+        if let Some(original) =
+            target.secret.as_ref().filter(|_| credential_status.reach.is_cluster() && !object.is_bound())
+            && let Some(values) = replaced_values(spec, original, &decision)
+        {
+            keep_original(&controller.shared, object, values).boxed().await?;
+        }
+        Ok(controller.act((object, spec), (decision, in_place), &target, stored, fingerprint).await)
     }
 
     /// The resourceVersion of the target Secret `key`, if that exists. It comes from the cache unless that is stale.
@@ -615,36 +628,61 @@ impl Refresh<'_> {
         Ok(version)
     }
 
-    /// Tries the credentials that `decision` would deliver, and adds the result to its write.
+    /// Tries the credentials that `decision` would deliver, and adds the result to its write. A password that replaces
+    /// the only one of its account cannot be tried yet, so this returns its change once that may be made.
     async fn check(
         self,
         decision: &mut Decision,
         target: &Target,
         mut changes: Vec<Change>,
-    ) -> Result<(), End> {
-        let Self { controller, object, spec, why, .. } = self;
+        run: &Run,
+    ) -> Result<Option<PasswordChange>, End> {
+        let Self { controller, object, spec, why, credential_status, .. } = self;
         let existing = target.secret.as_ref();
+        let mut in_place = Vec::from_iter(changes.extract_if(.., |it| it.is_in_place()));
+        let inactive = run.inactive_passwords();
+
         for action in &mut decision.actions {
             let wanted = match action {
-                Action::Write(wanted) if existing.is_none_or(|it| it.data != wanted.secret.data) => {
-                    Some(wanted)
+                Action::Write(wanted)
+                    if !inactive.is_empty() || existing.is_none_or(|it| it.data != wanted.secret.data) =>
+                {
+                    wanted
                 }
-                Action::WriteGeneric(_) => None,
+                Action::WriteGeneric(_) => {
+                    return controller.check_logins((object, spec), changes).await.map(|_| None);
+                }
                 _ => continue,
             };
-            if let Some(wanted) = &wanted {
-                changes.extend(Change::annotated(object, existing, (&wanted.secret, &wanted.own.keys)));
+
+            // The annotation's login waits if its server gets the new values only with their delivery.
+            let mut is_pending =
+                existing.is_some_and(|it| Checked::of(&it.metadata) == Some(Checked::Pending));
+            match Change::annotated(object, existing, (&wanted.secret, &wanted.own.keys)) {
+                Some(change) if change.is_after_delivery() => {
+                    is_pending = existing.is_some() || change.is_repair
+                }
+                Some(change) if inactive.is_empty() || change.new.is_err() => {
+                    is_pending = false;
+                    changes.push(change);
+                }
+                _ => {}
             }
 
-            let checked = controller.check_logins((object, spec), changes).await?;
-            if let Some((checked, wanted)) = checked.zip(wanted) {
+            let checked = match controller.check_logins((object, spec), changes).await? {
+                _ if !inactive.is_empty() => Some(Checked::CutOver),
+                _ if is_pending && credential_status.reach.is_cluster() => Some(Checked::Pending),
                 // A repair replaces an edit by hand, not the value that the pods have.
-                let checked = if why == Why::Drifted { Checked::Accepted } else { checked };
+                Some(_) if why == Why::Drifted => Some(Checked::Accepted),
+                checked => checked,
+            };
+            if let Some(checked) = checked {
                 checked.write(&mut wanted.secret.metadata);
             }
-            break;
+            let issued = in_place.pop().and_then(|it| it.present);
+            return controller.permit_change(object, (inactive, issued), existing, &wanted.secret).await;
         }
-        Ok(())
+        Ok(None)
     }
 
     /// The Secrets that the ExternalSecret controls under earlier target names.
@@ -674,10 +712,16 @@ fn note_incomplete_sync(message: &mut String, spec: &Spec, product: &Product) {
     }
 }
 
-/// The values of `target` that the delivery of `product` replaces.
-fn replaced_values(spec: &Spec, target: &Secret, product: &Product) -> SecretMap {
-    let is_written = |key: &String| product.generation.iter().any(|it| it.hashes.contains_key(key));
+/// The values of `target` that the write of `decision` takes over. `None` if it changes none of them.
+fn replaced_values(spec: &Spec, target: &Secret, decision: &Decision) -> Option<SecretMap> {
+    let wanted = decision
+        .actions
+        .iter()
+        .find_map(|it| if let Action::Write(wanted) = it { Some(wanted) } else { None })?;
     let mut values = target.data.clone();
-    values.retain(|key, _| !spec.target.creation.keeps_foreign_keys() || is_written(key));
+    values.retain(|key, _| !spec.target.creation.keeps_foreign_keys() || wanted.own.keys.contains(key));
     values
+        .iter()
+        .any(|(key, value)| !value.is_empty() && wanted.secret.data.get(key) != Some(value))
+        .then_some(values)
 }

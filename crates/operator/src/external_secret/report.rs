@@ -120,7 +120,11 @@ impl Controller {
             && end.delivery != Delivery::Complete
             && matches!(
                 end.ending,
-                Ending::Synced | Ending::ImmutableKept | Ending::Retained | Ending::AwaitsRotation
+                Ending::Synced
+                    | Ending::ImmutableKept
+                    | Ending::Retained
+                    | Ending::AwaitsRotation
+                    | Ending::AwaitsHolders { .. }
             );
         let mut new = if keeps_expired_values {
             self.status_after(object, &Ending::Expired.into())
@@ -169,10 +173,14 @@ impl Controller {
     /// Remembers whether the refresh has failed and, for a rotation, since when. A success ends the waits of the login
     /// check. After a failed or delayed login check, returns the time until the next reconcile.
     fn remember_end(&self, object: &ExternalSecret, end: &End, conclusion: Conclusion) -> Option<Duration> {
-        let is_delayed = matches!(end.ending, Ending::Delayed { .. });
-        let only_waits = is_delayed || matches!(end.ending, Ending::Held | Ending::AwaitsRotation);
+        let is_delayed = matches!(end.ending, Ending::Delayed { .. } | Ending::AwaitsHolders { .. });
+        // A holder can need a person, so a lasting wait for one stalls the rotation as a failure does.
+        let only_waits = matches!(end.ending, Ending::Delayed { .. } | Ending::Held | Ending::AwaitsRotation);
         self.with_memory(object, |memory| {
             memory.failed = !conclusion.refreshed;
+            if conclusion.refreshed {
+                memory.read = Some(self.shared.clock.now());
+            }
             let earlier = memory.failing.take();
             if memory.failed && !only_waits && is_annotated(object) {
                 memory.failing = Some(Failing::after(

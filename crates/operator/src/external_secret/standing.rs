@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coffer_model::annotations::HASH_ANNOTATION;
-use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
+use coffer_model::annotations::credentials::{Credential, Credentials, STORE_SCHEDULE, STORES, Term};
 use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{Rotation, Undone};
 use coffer_model::secret::Secret;
+use coffer_resolver::fetch::Fetched;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
@@ -30,11 +31,16 @@ use crate::generated::{self, writer};
 /// The time until a companion that could not be written is tried again.
 const BLOCKED_RETRY: Duration = Duration::from_secs(60);
 
+/// How far two reads may disagree on a store's next rotation, whose remaining time it gives in whole seconds.
+const SCHEDULE_TOLERANCE: Duration = Duration::from_secs(2);
+
 /// The deadlines and holds that the credentials in a target, and their rotation, put on its next refresh.
 #[derive(Default)]
 pub(super) struct CredentialStatus {
     /// When the credential of each `dataFrom` entry has to be replaced, if the refresh is periodic.
     due: BTreeMap<String, Timestamp>,
+    /// What the target records about the next rotation in its stores.
+    store_schedule: Option<Credential>,
     /// When the first of the credentials expires.
     pub(super) expires: Option<Timestamp>,
     /// The times at which the rotation needs its next step, such as when it gets stuck or a replaced credential nears
@@ -66,10 +72,23 @@ impl CredentialStatus {
     }
 
     /// Notes when each of `credentials` expires and is due. `terms` has the renewed leases by GeneratorState name.
-    fn read(&mut self, spec: &Spec, credentials: &Credentials, terms: &BTreeMap<String, Term>, share: Share) {
+    /// `read` is the end of the last successful refresh, if this process has made it.
+    fn read(
+        &mut self,
+        spec: &Spec,
+        credentials: &Credentials,
+        terms: &BTreeMap<String, Term>,
+        share: Share,
+        read: Option<Timestamp>,
+    ) {
+        self.store_schedule = credentials.entries.get(STORE_SCHEDULE).cloned();
         let replaces =
             spec.is_periodic() && !spec.target.immutable && spec.target.creation != CreationPolicy::None;
         for (key, credential) in &credentials.entries {
+            if let Some(changes) = credential.changes.filter(|_| replaces) {
+                let read = read.map_or(credential.since, |it| it.max(credential.since));
+                self.due.insert(key.clone(), expiry::reread(changes, read));
+            }
             let Some(term) = expiry::term(credential, terms.get(&credential.state).copied()) else {
                 continue;
             };
@@ -80,17 +99,25 @@ impl CredentialStatus {
     }
 
     /// The record of credentials that the target gets after `run`. It is `None` if it would be empty, or if the
-    /// GeneratorState of a kept credential is unknown. `leased` is the first expiry of a lease from a store.
-    pub(super) fn credentials(
-        &self,
-        run: &Run,
-        leased: Option<Timestamp>,
-        now: Timestamp,
-    ) -> Option<Credentials> {
+    /// GeneratorState of a kept credential is unknown. `fetched` says when the values from stores end.
+    pub(super) fn credentials(&self, run: &Run, fetched: &Fetched, now: Timestamp) -> Option<Credentials> {
         let mut record = Credentials { entries: run.credentials()?, ..Credentials::default() };
         record.companion.clone_from(&self.companion);
-        let leased = leased.filter(|end| now < *end).map(|end| Credential::new(now, Some(Term::until(end))));
+        let leased =
+            fetched.expires.filter(|end| now < *end).map(|end| Credential::new(now, Some(Term::until(end))));
         record.entries.extend(leased.map(|credential| (STORES.to_owned(), credential)));
+
+        // The earlier entry stays while it says the same, so that a refresh causes no write.
+        if let Some(changes) = fetched.changes {
+            let is_same = |it: &Credential| {
+                it.changes.is_some_and(|it| it.duration_since(changes).unsigned_abs() <= SCHEDULE_TOLERANCE)
+            };
+            let new = || Credential { changes: Some(changes), ..Credential::new(now, None) };
+            record.entries.insert(
+                STORE_SCHEDULE.to_owned(),
+                self.store_schedule.clone().filter(is_same).unwrap_or_else(new),
+            );
+        }
         Some(record).filter(|record| *record != Credentials::default())
     }
 
@@ -197,7 +224,8 @@ impl Controller {
 
         // Note when each credential expires. It is due for replacement after a share of its lifetime.
         let lifetime_share = Share::of(&object.annotations).unwrap_or_default();
-        credential_status.read(spec, &credentials, &lease_terms, lifetime_share);
+        let read = self.with_memory(object, |memory| memory.read);
+        credential_status.read(spec, &credentials, &lease_terms, lifetime_share, read);
         // A credential whose generator now points at another server is due at once, unless an undo has chosen the
         // former one.
         let is_replaceable = !writer::never_refreshes(spec) && !spec.target.immutable;
@@ -275,7 +303,7 @@ impl Controller {
     }
 
     /// Updates the Rotation object of an ExternalSecret that has no companion, such as one whose first issue fails.
-    fn show_unrecorded(&self, object: &ExternalSecret) {
+    pub(super) fn show_unrecorded(&self, object: &ExternalSecret) {
         if is_annotated(object) {
             self.mirror.set(&object.key, Some(Rotation::default()));
         } else if self.mirror.shows(&object.key) {
@@ -313,6 +341,6 @@ pub(super) fn trigger(why: Why, replaced: Option<generated::Trigger>, has_moved:
         // An edit of its generator's address makes a credential due, as its expiry does.
         (None, Why::Expiring) if has_moved => Trigger::Request,
         (None, Why::Expiring) => Trigger::Expiry,
-        (None, Why::Due) => Trigger::Source,
+        (None, Why::Due | Why::Rejected) => Trigger::Source,
     }
 }

@@ -109,6 +109,11 @@ impl Resolved {
         &self.resource["spec"]
     }
 
+    /// Whether a new password of this generator ends the present one.
+    pub(crate) fn changes_in_place(&self) -> bool {
+        self.generator.changes_in_place(self.spec())
+    }
+
     /// A digest of the spec, if the generator calls a service. An edit can then mean another server or account.
     pub(crate) fn digest(&self) -> Option<String> {
         (!is_local(self.kind())).then(|| coffer_model::hash::text_hash(&self.resource.to_string()))

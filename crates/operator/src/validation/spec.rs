@@ -3,16 +3,20 @@
 use std::collections::BTreeSet;
 
 use coffer_model::duration;
+use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::eso::generator::ClusterSpec;
 use coffer_model::eso::{self, validate_external_secret};
+use coffer_providers::contract::{Find, SecretMap};
+use coffer_providers::pattern;
 use coffer_resolver::render::check_rewrites;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Source, Spec};
-use coffer_template::{Engine, Meter};
+use coffer_template::{Data, Engine, Meter};
 use serde_json::{Value as Json, json};
 
-use super::Problem;
 use super::store::check_store;
-use super::templates::{check_required_keys, check_template};
+use super::templates::{check_constants, check_required_keys, check_template};
+use super::{Problem, Severity};
+use crate::push_record::entries::expand;
 use crate::push_record::object::parse_spec;
 
 /// Checks what the schema of a CRD cannot: the rules among the fields, the durations, and the templates.
@@ -63,6 +67,7 @@ fn of_external_secret(spec: &Json, engine: &Engine) -> Vec<Problem> {
         let keys = BTreeSet::from_iter(parsed.data.iter().map(|entry| &*entry.secret_key));
         let known_keys = parsed.data_from.is_empty().then_some(&keys);
         let mut of_template = check_template(template, known_keys, engine);
+        of_template.extend(check_constants(template, targets_secret, engine));
         // Under another policy, the Secret can have the required keys from elsewhere.
         if targets_secret && parsed.target.creation == CreationPolicy::Owner {
             of_template.extend(check_required_keys(template));
@@ -89,6 +94,27 @@ fn of_entries(spec: &Spec, engine: &Engine) -> Vec<Problem> {
         }
         if let Err(error) = check_rewrites(entry, engine) {
             problems.push(Problem::error(&["dataFrom", &index, "rewrite"], error));
+        } else if let Some(character) = entry.rewrites.last().and_then(|it| invalid_character(it, engine)) {
+            let message = format!("the rewrite puts {character:?} into a key, which fails the sync");
+            problems.push(
+                Problem::warning(&["dataFrom", &index, "rewrite"], message)
+                    .with_remedy("use letters, digits, '-', '_' and '.'"),
+            );
+        }
+        if let Source::Find(Find { name: Some(source), tags, .. }) = &entry.source
+            && let Err(error) = pattern::check(&engine.meter(), source)
+        {
+            // Some stores ignore the name if there are tags.
+            let severity = if tags.is_empty() { Severity::Error } else { Severity::Warning };
+            let problem = Problem {
+                severity,
+                ..Problem::error(&["dataFrom", &index, "find", "name", "regexp"], error)
+            };
+            problems.push(if source.starts_with('*') {
+                problem.with_remedy("write .* for any text")
+            } else {
+                problem
+            });
         }
     }
 
@@ -99,6 +125,24 @@ fn of_entries(spec: &Spec, engine: &Engine) -> Vec<Problem> {
     problems
 }
 
+/// A character that no key may have, and that `rewrite` writes into each key that it changes.
+fn invalid_character(rewrite: &Rewrite, engine: &Engine) -> Option<char> {
+    let text = match rewrite {
+        Rewrite::Regexp(rule) => rule.target.replace(['$', '{', '}'], ""),
+        Rewrite::Transform(rule) => {
+            let data = SecretMap::from([("value".to_owned(), "key".to_owned().into())]);
+            let key = engine
+                .clone()
+                .with_delimiters("", "")
+                .render("", rule.template.as_bytes(), Data::Flat(&data))
+                .ok()?;
+            String::from_utf8_lossy(key.expose()).into_owned()
+        }
+        Rewrite::Merge(_) => return None,
+    };
+    text.chars().find(|it| !it.is_alphanumeric() && !"-_.".contains(*it))
+}
+
 fn of_push_secret(spec: &Json, engine: &Engine) -> Vec<Problem> {
     if let Some(problem) = invalid_duration(spec, "refreshInterval") {
         return vec![problem];
@@ -106,7 +150,11 @@ fn of_push_secret(spec: &Json, engine: &Engine) -> Vec<Problem> {
     match parse_spec(&json!({"spec": spec})) {
         Ok(parsed) => {
             let problems = parsed.template.iter().flat_map(|template| check_template(template, None, engine));
-            problems.map(|problem| problem.under(&["template"])).collect()
+            // Without keys, only the errors remain that any source would cause.
+            let of_entries = expand(&parsed, &SecretMap::new(), &|_| true, engine)
+                .err()
+                .map(|error| Problem::error(&[], error));
+            problems.map(|problem| problem.under(&["template"])).chain(of_entries).collect()
         }
         Err(error) => vec![Problem::error(&[], error)],
     }

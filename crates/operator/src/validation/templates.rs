@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use coffer_model::eso::template::Template;
 use coffer_model::secret::SecretMap;
 use coffer_template::{Data, Engine, MissingKey};
+use coffer_types::names::{is_config_map_key, is_label_value, is_qualified_name};
 
 use super::Problem;
 
@@ -33,6 +34,38 @@ pub(super) fn check_template(
     problems
 }
 
+/// Checks the names and the constant label values of `template` by the rules of the API server. The keys of its `data`
+/// have such rules only if they become those of a Secret.
+pub(super) fn check_constants(template: &Template, targets_secret: bool, engine: &Engine) -> Vec<Problem> {
+    let (labels, annotations) = (&template.metadata.labels, &template.metadata.annotations);
+    let first = |path: &[&str], what: &str, causes: Vec<String>| {
+        Some(Problem::error(path, format!("invalid {what}: {}", causes.first()?)))
+    };
+    let is_constant = |text: &str| {
+        engine.calls(text.as_bytes(), |_| true) == Ok(false)
+            && engine
+                .render("", text.as_bytes(), Data::Flat(&SecretMap::new()))
+                .is_ok_and(|it| it.expose() == text.as_bytes())
+    };
+
+    let keys = template.data.keys().filter(|_| targets_secret);
+    let mut problems =
+        Vec::from_iter(keys.filter_map(|key| first(&["data", key], "key", is_config_map_key(key))));
+    for (name, text) in labels {
+        let path = ["metadata", "labels", name];
+        problems.extend(first(&path, "name", is_qualified_name(name)));
+        problems.extend(first(&path, "value", is_label_value(text)).filter(|_| is_constant(text)));
+    }
+    for name in annotations.keys() {
+        problems.extend(first(
+            &["metadata", "annotations", name],
+            "name",
+            is_qualified_name(&name.to_lowercase()),
+        ));
+    }
+    problems
+}
+
 /// Parses one text and, if there are `placeholders` for the fetched values, renders it with them to find missing
 /// keys.
 fn check_text(
@@ -43,10 +76,20 @@ fn check_text(
 ) -> Option<Problem> {
     let name = path.last()?;
     if let Err(error) = engine.check(name, text.as_bytes()) {
-        return Some(Problem::error(path, error));
+        return Some(Problem { remedy: error.remedy().map(str::to_owned), ..Problem::error(path, error) });
+    }
+    if engine.calls(text.as_bytes(), is_expensive) != Ok(false) {
+        return None;
+    }
+    // A text that reads no value fails at each sync if it fails here.
+    if !text.contains(['.', '$']) {
+        return engine
+            .render(name, text.as_bytes(), Data::Flat(&SecretMap::new()))
+            .err()
+            .map(|error| Problem::error(path, error));
     }
 
-    let placeholders = placeholders.filter(|_| engine.calls(text.as_bytes(), is_expensive) == Ok(false))?;
+    let placeholders = placeholders?;
     let use_known_key = || {
         let keys = Vec::from_iter(placeholders.keys().take(MAX_NAMED_KEYS).map(String::as_str));
         format!("use a secretKey of the entries, such as {}", keys.join(", "))

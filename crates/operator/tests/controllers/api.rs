@@ -491,7 +491,7 @@ impl Server {
             Method::GET => state.objects.get(&location).map_or_else(not_found, |object| {
                 success(if metadata_only { partial(object) } else { object.clone() })
             }),
-            Method::POST if query.contains_key("dryRun") => success(body),
+            Method::POST | Method::PUT if query.contains_key("dryRun") => success(body),
             Method::POST if path.ends_with("/token") => {
                 state.objects.get(&location).map_or_else(not_found, |_| success(token(&location, &body)))
             }

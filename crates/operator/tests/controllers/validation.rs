@@ -1,7 +1,13 @@
 //! The admission rules for ExternalSecrets.
 
+use std::sync::Arc;
+
 use coffer_model::eso::validate_external_secret;
-use serde_json::json;
+use coffer_operator::validation::{check_names, check_spec};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_template::Engine;
+use serde_json::{Value as Json, json};
 
 use crate::world::{external_secret, generated, remote_key, with};
 
@@ -63,4 +69,49 @@ fn policies_and_template_targets_are_checked() {
         let result = result.err().unwrap_or_else(|| "allowed".to_owned());
         assert!(result.starts_with(expected), "{result}");
     }
+}
+
+/// The problems of a manifest with this `kind` and `spec`, whose login check reads the key `url`.
+fn problems(kind: &str, spec: &Json) -> String {
+    let annotations =
+        if kind == "ExternalSecret" { json!({"coffer.dev/check-login": "url-key=url"}) } else { json!({}) };
+    let manifest = json!({"kind": kind, "metadata": {"name": "a", "annotations": annotations}, "spec": spec});
+    let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
+    let problems = [check_names(&manifest), check_spec(&manifest, &engine)].concat();
+    Vec::from_iter(problems.iter().map(ToString::to_string)).join("\n")
+}
+
+#[test]
+fn a_constant_that_fails_each_sync_is_reported() {
+    let extract = || json!({"extract": {"key": "k"}});
+    let rewritten = |rewrite: Json| json!({"extract": {"key": "k"}, "rewrite": [rewrite]});
+    for (entry, template, expected) in [
+        (json!({"find": {"name": {"regexp": "*"}}}), json!({}), "write .* for any text"),
+        (json!({"find": {"name": {"regexp": ".*"}}}), json!({}), ""),
+        (
+            rewritten(json!({"regexp": {"source": "(.*)", "target": "app/$1"}})),
+            json!({}),
+            "puts '/' into a key",
+        ),
+        (rewritten(json!({"regexp": {"source": "(.*)", "target": "${1}_a"}})), json!({}), ""),
+        (rewritten(json!({"transform": {"template": "app {{ .value }}"}})), json!({}), "puts ' ' into a key"),
+        (extract(), json!({"data": {"url": "amqp://:{{ .password }}@queue"}}), "must start with"),
+        (extract(), json!({"data": {"url": "redis://:{{ .password }}@cache"}}), ""),
+        (extract(), json!({"data": {"a": "{{ .a-b }}"}}), r#"as {{ index . "KEY" }}"#),
+        (extract(), json!({"data": {"a": r#"{{ fail "no" }}"#}}), "error calling fail"),
+        (extract(), json!({"data": {"a b": "{{ .a }}"}}), "invalid key"),
+        (extract(), json!({"metadata": {"labels": {"team": "the shop"}}}), "invalid value"),
+        (extract(), json!({"metadata": {"labels": {"team": "{{ .team }}", "version": "1.2"}}}), ""),
+        (extract(), json!({"metadata": {"annotations": {"a/b/c": "x"}}}), "invalid name"),
+    ] {
+        let spec =
+            json!({"secretStoreRef": {"name": "s"}, "dataFrom": [entry], "target": {"template": template}});
+        let found = problems("ExternalSecret", &spec);
+        assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{spec}: {found}");
+    }
+
+    let rule = json!({"storeRef": {"name": "s"}, "match": {"regexp": "*"}});
+    let spec =
+        json!({"secretStoreRefs": [{"name": "s"}], "selector": {"secret": {"name": "a"}}, "dataTo": [rule]});
+    assert!(problems("PushSecret", &spec).contains("failed to compile"));
 }

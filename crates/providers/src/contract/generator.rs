@@ -60,6 +60,17 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         None
     }
 
+    /// Whether making a new password valid ends the present one, because the account has only one. The values then have
+    /// the keys `username` and `password`.
+    fn has_one_slot(_spec: &Self::Spec) -> bool {
+        false
+    }
+
+    /// The Secret in the caller's namespace from which the generator takes its own login.
+    fn administrator_secret_of(_spec: &Self::Spec) -> Option<AdministratorSecret> {
+        None
+    }
+
     /// Whether a credential is issued in two steps, [`Self::choose`] and [`Self::enable`], so that it is recorded
     /// before it is valid. A backend with a [`Self::CAPACITY`] always does that.
     fn chooses_values(_spec: &Self::Spec) -> bool {
@@ -185,6 +196,14 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     }
 }
 
+/// The Secret with a generator's own login.
+pub struct AdministratorSecret {
+    /// The Secret's name.
+    pub name: String,
+    /// The key with the password.
+    pub password_key: String,
+}
+
 /// Whether a generator's present spec can be used to revoke a credential that was issued before the spec was edited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
@@ -275,6 +294,8 @@ pub struct Generated {
     pub lifetime: Option<Lifetime>,
     /// Whether the spec sets a fixed expiry date, so that issuing a new credential would gain no time.
     pub has_fixed_expiry: bool,
+    /// When the service will replace the values by itself, as Vault does the password of a static role.
+    pub changes: Option<Timestamp>,
     /// What is needed to renew or revoke the values, such as a Vault lease's ID. Unlike `state`, it is
     /// used only if the user opts in. It must not contain secrets.
     pub lease: Option<Json>,
@@ -367,6 +388,20 @@ pub trait Generator: Send + Sync {
     /// Returns the name of the existing user whose two passwords or keys the generator replaces in turn, if it works
     /// that way.
     fn account(&self, _spec: &Json) -> Option<String> {
+        None
+    }
+
+    /// Whether making a new password valid ends the present one, because the account has only one. The values then have
+    /// the keys `username` and `password`.
+    ///
+    /// For such a generator, [`Self::check_issue`] also waits until an interrupted [`Self::activate`] has ended on the
+    /// server.
+    fn changes_in_place(&self, _spec: &Json) -> bool {
+        false
+    }
+
+    /// The Secret in the caller's namespace from which the generator takes its own login.
+    fn administrator_secret(&self, _spec: &Json) -> Option<AdministratorSecret> {
         None
     }
 
@@ -547,6 +582,14 @@ impl<B: GeneratorBackend> Generator for B {
 
     fn account(&self, spec: &Json) -> Option<String> {
         B::account_of(&parse_spec(spec).ok()?)
+    }
+
+    fn changes_in_place(&self, spec: &Json) -> bool {
+        parse_spec(spec).is_ok_and(|spec| B::has_one_slot(&spec))
+    }
+
+    fn administrator_secret(&self, spec: &Json) -> Option<AdministratorSecret> {
+        B::administrator_secret_of(&parse_spec(spec).ok()?)
     }
 
     fn prepares(&self, spec: &Json) -> bool {

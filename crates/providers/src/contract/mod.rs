@@ -35,8 +35,8 @@ pub use error::{Absence, FailureKind, ProviderError};
 pub(crate) use error::{Result, config, parse};
 pub use exchange::{Exchange, Identity};
 pub use generator::{
-    Claim, Generated, Generator, GeneratorBackend, Lifetime, OpenSessions, Prepared, Relation, Survey,
-    ValidCredential,
+    AdministratorSecret, Claim, Generated, Generator, GeneratorBackend, Lifetime, OpenSessions, Prepared,
+    Relation, Survey, ValidCredential,
 };
 pub use ownership::{Address, Destination, Found, Leftover, Receipt};
 pub use provider::{Capabilities, Clients, Maintenance, Provider};

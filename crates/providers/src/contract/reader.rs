@@ -65,12 +65,14 @@ pub struct Document {
     pub content: Arc<SecretBytes>,
     /// The version that the store reported for the secret, or "". It never contains a part of the value.
     pub version: String,
+    /// When the store has said that it will replace the secret by itself.
+    pub changes: Option<Timestamp>,
 }
 
 impl Document {
     /// Creates a document without a version.
     pub fn new(content: SecretBytes) -> Self {
-        Self { content: Arc::new(content), version: String::new() }
+        Self { content: Arc::new(content), version: String::new(), changes: None }
     }
 
     /// Sets the version that the store reported.

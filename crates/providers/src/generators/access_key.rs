@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::issuing::{DeliveryDelay, is_searchable};
+use super::issuing::DeliveryDelay;
 use crate::contract::{
     Cause, Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Relation, Result,
     SecretMap, Survey, ValidCredential, config, parse,
@@ -19,6 +19,7 @@ use crate::credentials::Trust;
 use crate::credentials::aws::iam::{Cloud, Keys, Listed, Store};
 use crate::credentials::aws::{self, Auth, Session, check_region};
 use crate::login::Outcome;
+use crate::login::guesses::is_searchable;
 
 const ID: &str = "access_key_id";
 const SECRET: &str = "secret_access_key";

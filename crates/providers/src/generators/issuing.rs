@@ -43,10 +43,3 @@ pub(super) fn random(context: &ProviderContext) -> Result<String> {
 pub(super) fn password(context: &ProviderContext) -> Result<String> {
     Ok(random(context)? + "_aZ9")
 }
-
-/// Whether the search for a credential's holders can find `value`. That search (`Needle::distinctive`) skips a
-/// value that is short or looks like a word.
-pub(super) fn is_searchable(value: &[u8]) -> bool {
-    let is_word = value.iter().all(u8::is_ascii_lowercase) || value.iter().all(u8::is_ascii_uppercase);
-    value.len() >= if is_word { 16 } else { 8 }
-}

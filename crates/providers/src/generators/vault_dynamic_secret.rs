@@ -167,6 +167,7 @@ async fn issued(
         state: None,
         lifetime: end.map(|end| Lifetime::new(end, limit)),
         has_fixed_expiry: false,
+        changes: lease::next_rotation(body, start),
         lease: lease.map(|lease| json!(lease)),
     })
 }

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -158,6 +158,16 @@ pub(crate) trait TwoPasswords: Connection {
     async fn keep_only(&mut self, user: &User, hash: &SecretBytes) -> Result<()>;
 }
 
+/// The operations on a PostgreSQL account, whose new password replaces its only one.
+#[async_trait]
+pub(crate) trait OnePassword: Connection {
+    /// Fails if the user that is logged in could not set the password of `user`.
+    async fn require_right_to_change(&mut self, user: &str) -> Result<()>;
+
+    /// Replaces the password of `user`, in the transaction that [`Connection::lock`] has begun.
+    async fn set_password(&mut self, user: &str, password: &str, format: PasswordFormat) -> Result<()>;
+}
+
 /// A connection to a database server. Dropping it closes it.
 #[async_trait]
 pub(crate) trait Connection: Send {
@@ -213,21 +223,20 @@ pub(crate) trait Connection: Send {
     fn with_two_passwords(self: Box<Self>) -> Option<Box<dyn TwoPasswords>> {
         None
     }
+
+    fn with_one_password(self: Box<Self>) -> Option<Box<dyn OnePassword>> {
+        None
+    }
 }
 
 impl Database {
     pub(crate) fn new(engine: Engine, host: &str, port: Option<u16>, name: String) -> Result<Self> {
-        let host = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
-        let is_name =
-            !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
-        if !is_name && host.parse::<Ipv6Addr>().is_err() {
-            return Err(config("the host must be one DNS name or IP address"));
-        }
+        let host = checked_host(host)?;
         if name.contains('\0') {
             return Err(config("the name of the database has a NUL character"));
         }
         let port = port.unwrap_or(engine.default_port());
-        Ok(Self { engine, host: host.to_owned(), port, name, tls: TlsMode::default(), authority: None })
+        Ok(Self { engine, host, port, name, tls: TlsMode::default(), authority: None })
     }
 
     /// Whether the server's certificate may have any name. A public CA signs certificates for anybody, so
@@ -270,14 +279,7 @@ impl Database {
             return Err(config("the user name is empty or has a NUL character"));
         }
 
-        let addresses = context.network().addresses(&self.host, self.port).await;
-        let addresses = addresses.map_err(|error| match error.kind() {
-            std::io::ErrorKind::PermissionDenied => {
-                config(format!("{error}; {}", context.author().local_address_advice()))
-            }
-            _ => failure(&error),
-        })?;
-
+        let addresses = addresses(&self.host, self.port, context).await?;
         match (self.engine, addresses, role) {
             #[cfg(feature = "postgresql")]
             (Engine::Postgresql, addresses, _) => {
@@ -335,6 +337,26 @@ impl fmt::Display for Database {
         let (open, close) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
         write!(formatter, "{scheme}://{open}{}{close}:{}/{}", self.host, self.port, escape(&self.name))
     }
+}
+
+/// Returns `host` without the brackets of an IPv6 address. Fails unless it is one name or address.
+pub(super) fn checked_host(host: &str) -> Result<String> {
+    let host = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
+    let is_name = !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
+    if !is_name && host.parse::<Ipv6Addr>().is_err() {
+        return Err(config("the host must be one DNS name or IP address"));
+    }
+    Ok(host.to_owned())
+}
+
+/// Resolves `host` to the addresses that the caller may connect to.
+pub(super) async fn addresses(host: &str, port: u16, context: &ProviderContext) -> Result<Vec<SocketAddr>> {
+    context.network().addresses(host, port).await.map_err(|error| match error.kind() {
+        std::io::ErrorKind::PermissionDenied => {
+            config(format!("{error}; {}", context.author().local_address_advice()))
+        }
+        _ => failure(&error),
+    })
 }
 
 /// The error for a panic of a client.

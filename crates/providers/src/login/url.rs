@@ -2,26 +2,22 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::sql::{Database, Engine, TlsMode};
-use super::{Credential, Service};
+use super::connection_string::Protocol;
+use super::sql::{Database, Engine, TlsMode, checked_host};
+use super::{Credential, RedisServer, Service};
 use crate::contract::{Result, config};
 
-/// Parses a PostgreSQL, MySQL or HTTPS URL into the service to log in to, and the credential if the URL has one.
+/// Parses a PostgreSQL, MySQL, Redis or HTTP URL into the service to log in to, and the credential if the URL has one.
 pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
     let url = url.trim();
-    // A scheme can name a driver, as in `postgresql+asyncpg`.
-    let parts = url.split_once("://").and_then(|(scheme, rest)| Some((scheme.split('+').next()?, rest)));
-    let (engine, rest) = match parts {
-        Some(("postgresql" | "postgres", rest)) => (Engine::Postgresql, rest),
-        Some(("mysql" | "mysql2" | "mariadb", rest)) => (Engine::Mysql, rest),
-        Some(("https", _)) => {
-            let parsed = coffer_http::request_url(url).map_err(|error| config(error.to_string()))?;
-            if !parsed.username().is_empty() || parsed.password().is_some() {
-                return Err(config("an https URL must not have a user or password"));
-            }
-            return Ok((Service::Https { url: parsed.to_string(), authority: None }, None));
-        }
-        _ => return Err(config("the URL must start with postgresql://, mysql:// or https://")),
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    if ["http", "https"].contains(&scheme) {
+        return parse_http(url);
+    }
+    let Some(protocol) = Protocol::of_scheme(scheme).filter(|_| !scheme.contains(':')) else {
+        return Err(config(
+            "the URL must start with postgresql://, mysql://, redis://, rediss://, https:// or http://",
+        ));
     };
 
     // Split the rest, which has the form `USER:PASSWORD@HOST:PORT/NAME?QUERY`. An IPv6 host is in brackets.
@@ -36,6 +32,21 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         None => (address, None),
     };
 
+    let (username, password) = user.split_once(':').unwrap_or((user, ""));
+    let credential =
+        Some(Credential::new(decode(username)?, decode(password)?.into())).filter(|_| !user.is_empty());
+
+    let engine = match protocol {
+        Protocol::Postgresql => Engine::Postgresql,
+        Protocol::Mysql => Engine::Mysql,
+        Protocol::Redis => {
+            let tls =
+                if scheme == "redis" || scheme == "valkey" { TlsMode::Disable } else { redis_tls(query) };
+            let server =
+                RedisServer { host: checked_host(host)?, port: port.unwrap_or(6379), tls, authority: None };
+            return Ok((Service::Redis(server), credential));
+        }
+    };
     let mut database = Database::new(engine, host, port, decode(name)?)?;
     // Only the TLS mode is read from the query. The other parameters are for the application's driver.
     for (key, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -54,9 +65,30 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         }
     }
 
-    let (username, password) = user.split_once(':').unwrap_or((user, ""));
-    let credential = Credential::new(decode(username)?, decode(password)?.into());
-    Ok((Service::Sql(database), (!user.is_empty()).then_some(credential)))
+    Ok((Service::Sql(database), credential))
+}
+
+fn parse_http(url: &str) -> Result<(Service, Option<Credential>)> {
+    let mut parsed = coffer_http::request_url(url).map_err(|error| config(error.to_string()))?;
+    let credential = match (parsed.username(), parsed.password()) {
+        ("", None) => None,
+        (user, Some(password)) if !user.is_empty() => {
+            Some(Credential::new(decode(user)?, decode(password)?.into()))
+        }
+        _ => return Err(config("an HTTP URL must have both a user and a password, or neither")),
+    };
+    parsed
+        .set_password(None)
+        .and_then(|()| parsed.set_username(""))
+        .map_err(|()| config("the URL has no host"))?;
+    Ok((Service::Http { url: parsed.to_string(), authority: None }, credential))
+}
+
+/// The mode of a Redis URL with TLS. `ssl_cert_reqs` is the parameter of redis-py and Celery.
+fn redis_tls(query: &str) -> TlsMode {
+    let skips_verification = form_urlencoded::parse(query.as_bytes())
+        .any(|(key, value)| key == "ssl_cert_reqs" && ["none", "CERT_NONE"].contains(&&*value));
+    if skips_verification { TlsMode::Require } else { TlsMode::VerifyFull }
 }
 
 fn decode(text: &str) -> Result<String> {
@@ -83,11 +115,26 @@ mod tests {
     }
 
     #[test]
+    fn a_server_is_shown_without_the_login_in_its_url() {
+        for (url, server, user) in [
+            ("redis://:p%40ss@cache/0", "redis://cache:6379", ""),
+            ("rediss://ann:p%40ss@[::1]:6380", "rediss://[::1]:6380", "ann"),
+            ("https://ann:p%40ss@api/me", "https://api/me", "ann"),
+            ("db+postgresql://ann:p%40ss@db/shop", "postgresql://db:5432/shop", "ann"),
+        ] {
+            let (target, credential) = crate::login::Target::parse(url).unwrap();
+            assert_eq!(target.to_string(), server);
+            assert!(credential == Some(Credential::new(user, "p@ss".to_owned().into())), "{url}");
+        }
+    }
+
+    #[test]
     fn a_bad_url_is_not_quoted() {
         for url in [
             "hunter2",
-            "http://db/hunter2",
-            "https://ann:hunter2@db",
+            "ftp://db/hunter2",
+            "https://:hunter2@db",
+            "redis://:hunter2@one,two",
             "postgresql://ann:hunter2",
             "postgresql://ann:1/hunter2@db",
             "postgresql://ann:hunter2@/shop",

@@ -47,6 +47,8 @@ pub struct Fetched {
     pub versions: SourceVersions,
     /// When the earliest of the leases that the stores have issued expires.
     pub expires: Option<Timestamp>,
+    /// The earliest time at which a store has said that it will replace one of the values.
+    pub changes: Option<Timestamp>,
     /// A warning, with its cause, for each `find` that may have returned more than its manifest suggests.
     pub search_warnings: Vec<String>,
 }
@@ -118,6 +120,7 @@ impl Resolver {
         // Add what was learned while reading, such as warnings, remote versions and the entries that gave no value.
         let search_warnings = reader.take_warnings();
         let expires = reader.expires();
+        let changes = reader.changes();
         let (unmatched, mut stores, versions) = reader.finish();
         // If generators ran and there is no data, note that, so that it is not mistaken for a deletion in a store.
         stores.has_empty_generator |= data.is_empty() && has_generators;
@@ -131,6 +134,7 @@ impl Resolver {
             stores,
             versions,
             expires,
+            changes,
             search_warnings,
         })
     }

@@ -40,6 +40,7 @@ pub(super) struct Reader<'a> {
     unmatched: Mutex<Unmatched>,
     stores: Mutex<ReadStores>,
     expires: Mutex<Option<Timestamp>>,
+    changes: Mutex<Option<Timestamp>>,
     repeated: Mutex<Repeated<'a>>,
     warnings: Mutex<Vec<String>>,
 }
@@ -61,6 +62,7 @@ impl<'a> Reader<'a> {
             unmatched: Mutex::default(),
             stores: Mutex::default(),
             expires: Mutex::default(),
+            changes: Mutex::default(),
             repeated: Mutex::new(Repeated::of(spec)),
             warnings: Mutex::default(),
         }
@@ -69,6 +71,11 @@ impl<'a> Reader<'a> {
     /// Returns when the earliest of the leases that were read expires.
     pub(super) fn expires(&self) -> Option<Timestamp> {
         *self.expires.lock()
+    }
+
+    /// Returns the earliest time at which a store will replace one of the values that were read.
+    pub(super) fn changes(&self) -> Option<Timestamp> {
+        *self.changes.lock()
     }
 
     pub(super) fn take_warnings(&self) -> Vec<String> {
@@ -271,6 +278,8 @@ impl<'a> Reader<'a> {
             ReadResult::Document(document, expires) => {
                 let earliest = &mut *self.expires.lock();
                 *earliest = expires.into_iter().chain(*earliest).min();
+                let next_change = &mut *self.changes.lock();
+                *next_change = document.changes.into_iter().chain(*next_change).min();
                 self.versions.lock().add(connection.number, &remote.remote, &document.version);
                 let outline = Arc::new(Outline::new(document));
                 self.repeated.lock().keep(location, &outline, &self.budget);

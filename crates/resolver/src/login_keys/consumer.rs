@@ -20,6 +20,7 @@ pub struct Consumer {
     pod: Json,
     has_finished: bool,
     stops_before_restart: bool,
+    has_claim_templates: bool,
 }
 
 impl Consumer {
@@ -40,6 +41,7 @@ impl Consumer {
             pod: pod["containers"].is_array().then(|| pod.clone())?,
             has_finished: has_finished(kind, &manifest["status"]),
             stops_before_restart: stops_before_restart(kind, &manifest["spec"]),
+            has_claim_templates: manifest["spec"]["volumeClaimTemplates"][0].is_object(),
         })
     }
 
@@ -51,6 +53,20 @@ impl Consumer {
     /// Whether the workload has a single pod, which a restart stops before it starts the replacement.
     pub fn stops_before_restart(&self) -> bool {
         self.stops_before_restart
+    }
+
+    /// Whether the consumer is a pod, which no workload would create again.
+    pub fn is_pod(&self) -> bool {
+        self.kind == "Pod"
+    }
+
+    /// Whether its pods have a volume that outlasts them.
+    pub fn has_lasting_volume(&self) -> bool {
+        let mut volumes = self.pod["volumes"].as_array().into_iter().flatten();
+        self.has_claim_templates
+            || volumes.any(|it| {
+                ["persistentVolumeClaim", "hostPath", "nfs"].iter().any(|kind| it[kind].is_object())
+            })
     }
 
     /// Returns the containers of the pod, followed by its init containers.

@@ -80,7 +80,8 @@ impl Part<'_> {
         let stage = if error.is_parse() { "parse" } else { "execute" };
         let is_secret = self.origin == Origin::Source(SourceKind::Secret);
         let why = if is_secret { error.without_source() } else { error.to_string() };
-        format!("unable to {stage} template at key {key}: {why}")
+        let remedy = error.remedy().map(|it| format!("; {it}")).unwrap_or_default();
+        format!("unable to {stage} template at key {key}: {why}{remedy}")
     }
 }
 

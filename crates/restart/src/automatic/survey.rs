@@ -12,6 +12,7 @@ use coffer_inventory::object::Object;
 use coffer_inventory::secret::Secret;
 use coffer_inventory::workload::Controller;
 use coffer_inventory::workload::reloader::{Choice, Marks};
+use coffer_model::annotations::login::Checked;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, PODS};
 
 use super::Restarter;
@@ -63,9 +64,10 @@ impl Restarter {
     }
 
     /// Reduces a Secret or ConfigMap to digests of its values. If the label selector of the settings leaves it out, it
-    /// is marked as causing no restarts.
+    /// is marked as causing no restarts. So is one whose server has yet to accept its values.
     pub(super) fn content(&self, object: &Secret) -> Content {
         let mut content = Content::new(object);
+        content.marks.is_ignored |= Checked::of(&object.metadata) == Some(Checked::Pending);
         content.marks.is_ignored |= self.settings.input_selector.as_ref().is_some_and(|selector| {
             !selector.matches_with(|key| object.metadata.labels.as_ref()?.get(key).map(String::as_str))
         });

@@ -54,6 +54,8 @@ pub struct Request {
     pub external_secrets: Vec<String>,
     /// Selects workloads by their labels.
     pub selector: Option<LabelSelector>,
+    /// If it is set, only these workloads are restarted.
+    pub only: Option<Vec<ObjectRef>>,
     /// The workloads to leave alone. Each has to exist, or to have left a failure on record.
     pub excluded: Vec<Target>,
     /// Whether pods are evicted if their workload would not replace them, as when its update strategy is `OnDelete`.
@@ -84,6 +86,7 @@ impl Default for Request {
             inputs: Some(Vec::new()),
             external_secrets: Vec::new(),
             selector: None,
+            only: None,
             excluded: Vec::new(),
             evict: false,
             max_parallel: 1,
@@ -181,7 +184,9 @@ impl Command<'_> {
         let matches = |it: &LabelSelector| {
             labels.is_some_and(|labels| it.matches_with(|key| labels.get(key).map(String::as_str)))
         };
-        self.request.selector.as_ref().is_none_or(matches) && !self.excludes(workload)
+        self.request.only.as_ref().is_none_or(|only| only.contains(workload))
+            && self.request.selector.as_ref().is_none_or(matches)
+            && !self.excludes(workload)
     }
 
     fn excludes(&self, workload: &ObjectRef) -> bool {

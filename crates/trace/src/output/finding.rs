@@ -82,6 +82,8 @@ pub struct TracedCopy {
     pub lacks_value: bool,
     /// Whether the copy is a Secret that has one of the changed values. It is set only in a rotation.
     pub has_new_value: bool,
+    /// Whether a manifest makes it follow the traced Secret, as that of a mirror or a push does.
+    pub is_declared: bool,
     /// The latest Unix time at which the copy can have received a value, if that is known.
     pub last_change: Option<i64>,
 }

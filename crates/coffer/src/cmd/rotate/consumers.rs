@@ -3,7 +3,9 @@
 use coffer_model::annotations::login::REJECTED;
 use coffer_model::annotations::rotation::ConsumerWarning;
 use coffer_model::secret::Secret;
+
 use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
+use coffer_runtime::api::ApiError;
 use coffer_types::terminal::printable;
 use serde::Serialize;
 
@@ -17,7 +19,7 @@ pub(crate) struct Consumers {
     /// The consumers that read the password, but not the user name that changes with it, and so could not log in.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     password_only: Vec<ConsumerWarning>,
-    /// The workloads whose restart takes their only pod down.
+    /// The workloads whose restart takes their only pod down, or the server.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     only_pods: Vec<ConsumerWarning>,
     /// Why either list may be incomplete.
@@ -34,7 +36,14 @@ impl Consumers {
             Ok(workloads) => Vec::from_iter(workloads.iter().filter_map(Consumer::of)),
             Err(error) => return Self { consumers_not_checked: Some(error.message), ..Self::default() },
         };
-        let only_pods = consumers.iter().filter_map(|consumer| only_pod(subject, target, consumer)).collect();
+        let servers = match servers(subject, target).await {
+            Ok(servers) => servers,
+            Err(error) => return Self { consumers_not_checked: Some(error.message), ..Self::default() },
+        };
+        let only_pods = consumers
+            .iter()
+            .filter_map(|it| interruption(subject, target, it, servers.contains(&it.to_string())))
+            .collect();
 
         let generators = match subject.login_generators().await {
             Ok(generators) => generators,
@@ -82,16 +91,35 @@ impl Consumers {
     }
 }
 
-/// Warns if a rotation would restart `consumer`, and that restart stops its only pod before the next one starts.
-fn only_pod(subject: &Subject, target: &Secret, consumer: &Consumer) -> Option<ConsumerWarning> {
+/// The workloads that have to accept a new value before any client gets it, each as `KIND/NAME`.
+async fn servers(subject: &Subject, target: &Secret) -> Result<Vec<String>, ApiError> {
+    let Some(host) = coffer_operator::awaited_server(&subject.object, &target.data) else {
+        return Ok(Vec::new());
+    };
+    let found =
+        coffer_holders::server_workloads(&subject.server.client, &subject.object.key.namespace, &host)
+            .await?;
+    Ok(found.iter().filter_map(Consumer::of).map(|it| it.to_string()).collect())
+}
+
+/// Warns if a rotation would restart `consumer`, and that is the server or stops its only pod before the next one starts.
+fn interruption(
+    subject: &Subject,
+    target: &Secret,
+    consumer: &Consumer,
+    is_server: bool,
+) -> Option<ConsumerWarning> {
     let secret = subject.object.target().name;
     let keys = Vec::from_iter(target.data.keys().map(String::as_str));
     let reads_secret = consumer.containers().any(|it| !it.keys_read(&secret, &keys).is_empty());
-    if !consumer.stops_before_restart() || !reads_secret || consumer.ignores(&secret) {
+    if !(is_server || consumer.stops_before_restart()) || !reads_secret || consumer.ignores(&secret) {
         return None;
     }
 
     let workload = consumer.to_string();
+    if is_server {
+        return Some(ConsumerWarning::new(workload, coffer_setup::restart_warning(consumer)));
+    }
     let ignore = coffer_setup::ignoring_arguments(&workload, consumer.ignored_secrets().as_deref(), &secret);
     let message = format!(
         "{workload} has one pod, which its restart takes down. To choose the time, set coffer.dev/restart-window on it. \

@@ -22,7 +22,7 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "NAME")]
     pub(crate) admin_secret: Option<String>,
 
-    /// Kind of database server
+    /// Kind of server
     #[arg(long)]
     pub(crate) engine: Option<Engine>,
 
@@ -38,7 +38,7 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) database: Option<String>,
 
-    /// The user that the application logs in as now
+    /// The user that the application logs in as now, or that its access key belongs to
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) user: Option<String>,
 
@@ -46,7 +46,7 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "MODE")]
     pub(crate) tls_mode: Option<TlsMode>,
 
-    /// The key with the database's password, or with a URL that contains it
+    /// The key with the password, with a URL that contains it, or with the secret of an access key
     #[arg(long, value_name = "KEY")]
     pub(crate) password_key: Option<String>,
 
@@ -57,6 +57,9 @@ pub(crate) struct Setup {
     /// On MySQL, create two logins that take turns, and leave the present account alone
     #[arg(long)]
     pub(crate) role: bool,
+    /// On PostgreSQL, keep the user name and replace its password; logins fail until the pods have restarted
+    #[arg(long, conflicts_with = "role")]
+    pub(crate) in_place: bool,
 }
 
 impl Setup {
@@ -72,6 +75,7 @@ impl Setup {
             password_key: self.password_key.clone(),
             keep_key: self.keep_key.clone(),
             role: self.role,
+            in_place: self.in_place,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `coffer setup`: prints the manifests that give an existing Secret a rotating database login. It changes nothing.
+//! `coffer setup`: prints the manifests that rotate the credential in an existing Secret. It changes nothing.
 
 pub(crate) mod flags;
 
@@ -93,13 +93,15 @@ async fn read_surroundings(
     let mut found = Surroundings { scope, ..Surroundings::default() };
     found.not_checked.extend(application.unlisted.iter().map(|why| format!("the workloads: {why}")));
 
-    match api.get::<Secret>(&SECRETS, &ObjectKey::new(namespace, &proposal.admin_secret)).await {
-        Ok(secret) => {
-            found.has_admin_secret = secret.is_some();
-            let name = secret.as_ref().and_then(|it| it.data.get("username"));
-            found.administrator = name.map(|it| String::from_utf8_lossy(it.expose()).into_owned());
+    if let Some(name) = &proposal.admin_secret {
+        match api.get::<Secret>(&SECRETS, &ObjectKey::new(namespace, name)).await {
+            Ok(secret) => {
+                found.has_admin_secret = secret.is_some();
+                let name = secret.as_ref().and_then(|it| it.data.get("username"));
+                found.administrator = name.map(|it| String::from_utf8_lossy(it.expose()).into_owned());
+            }
+            Err(error) => found.not_checked.push(format!("the administrator's Secret: {}", error.message)),
         }
-        Err(error) => found.not_checked.push(format!("the administrator's Secret: {}", error.message)),
     }
     match presence::is_served(&api, namespace, &SystemClock::new()).await {
         Ok(is_served) => found.lacks_operator = !is_served,

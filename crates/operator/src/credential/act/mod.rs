@@ -1,9 +1,11 @@
 //! Changes things outside the operator: issues, renews and revokes credentials, restarts their holders, and undoes.
 
 mod added_keys;
+mod after_delivery;
 pub(crate) mod copies;
 pub(crate) mod follow;
 mod hand_made;
+pub(crate) mod in_place;
 pub(crate) mod issue;
 pub(crate) mod lease;
 pub(crate) mod notes;

@@ -101,7 +101,11 @@ impl Owner<'_> {
 
     /// Records the cut-over twice: in the target's annotation for the restarts of other controllers, and in the
     /// companion for this rotation.
-    async fn record_cut_over(&self, companion: &mut Companion, target: &mut Secret) -> Result<(), ApiError> {
+    pub(super) async fn record_cut_over(
+        &self,
+        companion: &mut Companion,
+        target: &mut Secret,
+    ) -> Result<(), ApiError> {
         let mut wanted = target.clone();
         Checked::CutOver.write(&mut wanted.metadata);
         let manager = managed::field_manager(self.object, Some(target));

@@ -131,6 +131,14 @@ impl Restarter {
         let mut rollout = Rollout::Complete;
         let mut stuck_watch = StuckWatch::default();
 
+        // No other holder may get values that their server has yet to accept, so there is nothing to search for.
+        while inquiry.awaited_server.is_some() {
+            self.copy_refresher = None;
+            self.restart(inquiry, &mut report, publish).await;
+            let age = self.clock.monotonic().saturating_sub(begun);
+            self.clock.sleep((age / 10).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        }
+
         // Restart before the first search if the old credential has ended or is about to, because a search can be slow.
         // The Secret's copies are updated alongside, for as long as these restarts take.
         if !inquiry.is_paced() {

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::copies::CopyRefresher;
-use super::hand_made;
 use super::predecessor::AllChecks;
 use super::restart::{RestartTask, Restarter};
 use super::sessions::{self, Assignment, Watcher, Watches};
+use super::{after_delivery, hand_made};
 use crate::credential::holders::{Inquiry, Rotations};
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
@@ -35,6 +35,8 @@ pub(crate) struct Searches {
     watches: Mutex<HashMap<ObjectKey, Watches>>,
     /// The checks of replaced credentials. They end with the search, because only a credential with holders is checked.
     pub(crate) predecessor_checks: AllChecks,
+    /// The checks of values that their server has yet to accept.
+    pub(crate) after_delivery_checks: after_delivery::Checks,
     /// The checks of hand-made passwords, which outlast the search.
     pub(crate) hand_made_checks: hand_made::Checks,
 }
@@ -51,6 +53,7 @@ impl Searches {
             watches: Mutex::default(),
             predecessor_checks: Mutex::default(),
             hand_made_checks: Mutex::default(),
+            after_delivery_checks: Mutex::default(),
         }
     }
 
@@ -59,6 +62,7 @@ impl Searches {
         self.running.lock().remove(owner);
         self.watches.lock().remove(owner);
         self.predecessor_checks.lock().remove(owner);
+        self.after_delivery_checks.lock().remove(owner);
     }
 
     /// The UIDs of the workloads that were restarted for the current generation of `record`.
@@ -217,6 +221,7 @@ pub(crate) fn subject(owner: Owner<'_>, record: &Rotation, values: &SearchValues
         ignored: values.carried.iter().chain(revoked).cloned().collect(),
         is_deleted: false,
         is_cut_over: current.cut_over,
+        awaited_server: current.unaccepted.map(|_| values.server.clone()),
         rereads_files: rotation::rereads_files(&owner.object.annotations),
         is_urgent: is_emergency || urgency(record).is_some_and(|time| time <= owner.shared.clock.now()),
     };

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::login::Checked;
-use coffer_model::annotations::rotation::Generation;
+use coffer_model::annotations::rotation::{Generation, Unaccepted};
 use coffer_model::annotations::{HASH_ANNOTATION, key_changes};
 use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
@@ -14,12 +14,14 @@ use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_types::time::Timestamp;
 
+use super::in_place::{self, PasswordChange};
 use crate::context::shared::Shared;
 use crate::credential::ledger;
 use crate::credential::ledger::companion::{Companion, Delivered, Failure};
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::Record;
 use crate::credential::observe::login::{LoginContext, Setting};
+use crate::credential::plan::predecessor::are_accepted;
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
 use crate::generator;
@@ -29,8 +31,19 @@ struct Restorable<'a> {
     generation: &'a Generation,
     values: &'a SecretMap,
     replaced: &'a SecretMap,
-    /// Whether every login check has just accepted the values.
-    has_logged_in: bool,
+    /// What the login checks say about the values, if there are any.
+    checked: Option<Checked>,
+    /// The change on the server that makes the values valid again, if their account has only one password.
+    change: Option<PasswordChange>,
+}
+
+/// What an undo has to do on the server of an account with one password.
+enum ChangeBack {
+    /// The target has no such account, or had the same password.
+    Needless,
+    /// The earlier values show no password of that account, so only a login can show that they work.
+    Unknown,
+    To(Box<PasswordChange>),
 }
 
 /// What an undo needs from the controller that normally writes the target.
@@ -38,6 +51,9 @@ struct Restorable<'a> {
 pub(crate) trait TargetWriter: Sync {
     /// Discards the values that wait for their delivery, and the controller's cached knowledge of the target.
     async fn before_undo(&self, object: &ExternalSecret);
+
+    /// Makes the controller finish the change of a password first, if that is interrupted.
+    fn before_change_in_place(&self, object: &ExternalSecret);
 
     /// Makes the controller treat these `keys` of `target` as its own write, so that it does not repair them.
     fn after_undo(&self, object: &ExternalSecret, target: &Secret, keys: Box<[String]>);
@@ -76,14 +92,30 @@ impl Owner<'_> {
         if number.is_some() && companion.record.current().is_some_and(|it| it.restores == number) {
             return Ok(None);
         }
-        let Some(proof) = self.prove_restorable(companion, number).await? else {
+        let Some(mut proof) = self.prove_restorable(companion, number).await? else {
             let text = "the requested generation was not restored, because it has failed, expired, been revoked or cannot log in";
             self.event(Severity::Warning, "UndoRefused", text);
             return Ok(None);
         };
 
         writer.before_undo(self.object).await;
-        let restored = self.restore(&proof, target).await?;
+        let wanted = self.restored(&proof, target);
+        let manager = managed::field_manager(self.object, Some(target));
+
+        let mut changed = None;
+        if let Some(change) = proof.change.take() {
+            in_place::rehearse_write(self.shared, &wanted, &manager).await?;
+            writer.before_change_in_place(self.object);
+            let made = Box::pin(change.make(self.shared, self.object, Some(target), &wanted)).await;
+            changed = Some(made.map_err(|error| ApiError::unreachable(error.to_string()))?);
+        }
+        let restored = self.shared.api.update(&SECRETS, &self.object.target(), &wanted, &manager).await?;
+        if let Some(changed) = changed {
+            Box::pin(changed.finish()).await;
+        }
+
+        let text = format!("the values of generation {} were restored", proof.generation.number);
+        self.event(Severity::Normal, "RotationUndone", text);
         writer.after_undo(self.object, &restored, proof.values.keys().cloned().collect());
         Ok(Some(restored))
     }
@@ -110,17 +142,67 @@ impl Owner<'_> {
         let replaced = record.current().and_then(|current| companion.values(current));
         let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
 
+        // An account's only password is set again.
+        let mut is_unknown = false;
+        match Box::pin(self.change_back(companion, generation)).await? {
+            ChangeBack::Needless => {}
+            ChangeBack::Unknown => is_unknown = true,
+            ChangeBack::To(change) => {
+                return Ok(Some(Restorable {
+                    generation,
+                    values,
+                    replaced,
+                    checked: Some(Checked::CutOver),
+                    change: Some(*change),
+                }));
+            }
+        }
+
         // Log in with the values. If they have no check and Coffer has not issued them, they are tried at the server of
         // the generator that has replaced them.
         let mut outcomes = Box::pin(self.try_generation(generation, values)).await;
         if outcomes.is_empty() && generation.states.is_empty() {
             outcomes = Box::pin(self.try_hand_made(companion, generation)).await?;
         }
-        if outcomes.iter().any(|it| matches!(it, Outcome::Rejected(_))) {
-            return Ok(None);
+        let is_rejected = outcomes.iter().any(|it| matches!(it, Outcome::Rejected(_)));
+        // A server that takes its password from the target accepts the earlier one again after the undo.
+        let follows_target = Setting::of(self.object).ok().flatten().is_some_and(|it| it.is_after_delivery)
+            && record.current().is_some_and(|it| it.unaccepted != Some(Unaccepted::TimedOut));
+        let checked = match are_accepted(&outcomes) {
+            true => Some(Checked::Accepted),
+            false if follows_target => Some(Checked::Pending),
+            false if is_rejected || is_unknown => return Ok(None),
+            false => None,
+        };
+        Ok(Some(Restorable { generation, values, replaced, checked, change: None }))
+    }
+
+    /// Finds the password that `earlier` had for an account whose only password has been replaced since.
+    async fn change_back(&self, companion: &Companion, earlier: &Generation) -> Result<ChangeBack, ApiError> {
+        let mut logins = self.current_logins(companion).await?.into_iter();
+        let Some((issued, present)) = logins.find(|(it, _)| it.resolved.changes_in_place()) else {
+            return Ok(ChangeBack::Needless);
+        };
+
+        let both = companion.values(earlier).zip(companion.current_values());
+        let mut candidates = Vec::new();
+        for name in &earlier.states {
+            candidates.extend(self.saved(name).await?.filter(|it| !it.is_rendered).map(|it| it.values));
         }
-        let has_logged_in = !outcomes.is_empty() && outcomes.iter().all(|it| *it == Outcome::Accepted);
-        Ok(Some(Restorable { generation, values, replaced, has_logged_in }))
+        candidates.extend(both.and_then(|(old, new)| issued.replaced_login(&present, old, new)));
+
+        Ok(match candidates.iter().find(|it| it.get("username") == present.get("username")) {
+            None => ChangeBack::Unknown,
+            Some(login) if login.get("password") == present.get("password") => ChangeBack::Needless,
+            Some(login) => {
+                let values = in_place::with_login_of(&present, login);
+                ChangeBack::To(Box::new(PasswordChange {
+                    resolved: issued.resolved,
+                    values,
+                    present: Some(present),
+                }))
+            }
+        })
     }
 
     /// Whether each credential of `generation` still has its GeneratorState, with no revocation ordered and no lease
@@ -171,13 +253,12 @@ impl Owner<'_> {
         outcomes
     }
 
-    /// Carries out an undo: writes the values and the annotations of an earlier generation into `target`, and returns
-    /// the stored Secret.
-    async fn restore(
+    /// Returns `target` with the values and the annotations of an earlier generation.
+    fn restored(
         &self,
-        Restorable { generation, values, replaced, has_logged_in }: &Restorable<'_>,
+        Restorable { generation, values, replaced, checked, .. }: &Restorable<'_>,
         target: &Secret,
-    ) -> Result<Secret, ApiError> {
+    ) -> Secret {
         let Self { object, spec, .. } = *self;
         let owner_name = &object.key.name;
         let now = self.shared.clock.now();
@@ -195,8 +276,8 @@ impl Owner<'_> {
         });
         annotations.extend(generation.annotations.clone());
         annotations.insert(HASH_ANNOTATION.to_owned(), hash::data_hash(&wanted.data));
-        if *has_logged_in {
-            Checked::Accepted.write(&mut wanted.metadata);
+        if let Some(checked) = checked {
+            checked.write(&mut wanted.metadata);
         }
 
         // Date the restored values and credentials as new, or the next refresh would end the undo at once. The
@@ -216,10 +297,6 @@ impl Owner<'_> {
             key_changes::record(target, &mut wanted, now);
         }
 
-        let manager = managed::field_manager(object, Some(target));
-        let stored = self.shared.api.update(&SECRETS, &object.target(), &wanted, &manager).await?;
-        let text = format!("the values of generation {} were restored", generation.number);
-        self.event(Severity::Normal, "RotationUndone", text);
-        Ok(stored)
+        wanted
     }
 }

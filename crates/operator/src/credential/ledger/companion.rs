@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use coffer_model::annotations::login::Checked;
 use coffer_model::annotations::names::requests_value;
 use coffer_model::annotations::rotation::{
-    self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, UNDO, Undone,
+    self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, UNDO, Unaccepted, Undone,
 };
 use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
@@ -209,7 +209,8 @@ impl Companion {
         new.restored_from = restored.and_then(Generation::created);
 
         // Note their login check. Without one, they inherit that of a generation with which they share a credential.
-        new.logged_in = checked.is_some();
+        new.logged_in = matches!(checked, Some(Checked::Accepted | Checked::CutOver));
+        new.unaccepted = (checked == Some(Checked::Pending)).then_some(Unaccepted::Awaited);
         new.cut_over = checked == Some(Checked::CutOver);
         let mut sharing =
             record.generations.iter().filter(|it| it.states.iter().any(|name| states.contains(name)));

@@ -226,6 +226,7 @@ async fn search(
         rereads_files: false,
         is_urgent: false,
         is_cut_over: false,
+        awaited_server: None,
         known: Vec::from_iter(earlier),
         issued: vec![saved.values.clone()],
         ignored: Vec::new(),

@@ -5,7 +5,8 @@
 
 use coffer_model::annotations::rotation::Generation;
 use coffer_model::secret::SecretMap;
-use coffer_providers::login::{Outcome, Target};
+use coffer_providers::login::Outcome;
+use coffer_providers::login::connection_string::{ConnectionString, Part};
 use coffer_runtime::api::ApiError;
 use coffer_types::SecretBytes;
 
@@ -70,7 +71,7 @@ impl IssuedLogin {
 /// keys where `new` has the generated ones.
 ///
 /// `None` if those keys are unknown or `old` is for another server, because a rejection would then prove nothing.
-fn replaced_login(
+pub(crate) fn replaced_login(
     generated: &SecretMap,
     old: &SecretMap,
     new: &SecretMap,
@@ -87,20 +88,31 @@ fn replaced_login(
         return None;
     }
 
-    let from_keys = || {
-        let kept_name = generated.get("username").filter(|_| keeps_name).cloned();
-        predecessor("username").or(kept_name).zip(predecessor("password"))
+    let kept_name = || generated.get("username").filter(|_| keeps_name).cloned();
+    let from_keys = || predecessor("username").or_else(kept_name).zip(predecessor("password"));
+    let from_connection_string = |(key, value): (&String, &SecretBytes)| {
+        let [new, old] = [value, old.get(key)?]
+            .map(|it| str::from_utf8(it.expose()).ok().and_then(ConnectionString::parse));
+        let (new, old) = new.zip(old)?;
+        let is_generated = Some(&new.value(Part::Password)?.into()) == generated.get("password");
+        // The generator's own URL states a port that a hand-made one can leave out.
+        let is_same = |part| new.value(part).zip(old.value(part)).is_none_or(|(new, old)| new == old);
+        let is_same_server = [Part::Host, Part::Port, Part::Database].into_iter().all(is_same);
+        let user =
+            old.value(Part::User).map(Into::into).or_else(|| predecessor("username")).or_else(kept_name)?;
+        Some((user, old.value(Part::Password)?.into())).filter(|_| is_generated && is_same_server)
     };
-    let from_url = |(key, value): (&String, &SecretBytes)| {
-        let parse = |url: &SecretBytes| Target::parse(str::from_utf8(url.expose()).ok()?.trim_end()).ok();
-        let (new_server, new_login) = parse(value)?;
-        let (old_server, old_login) = parse(old.get(key)?)?;
-        let is_generated = Some(&new_login?.password) == generated.get("password");
-        let login = old_login.filter(|_| is_generated && old_server.to_string() == new_server.to_string())?;
-        Some((login.username.into(), login.password))
+    // In any other text, such as a configuration file, the password is all that has changed.
+    let from_text = |(key, value): (&String, &SecretBytes)| {
+        let password = generated.get("password")?.expose();
+        let (before, rest) = value.expose().split_at(memchr::memmem::find(value.expose(), password)?);
+        let earlier = old.get(key)?.expose().strip_prefix(before)?.strip_suffix(&rest[password.len()..])?;
+        kept_name().zip(Some(SecretBytes::new(earlier.to_vec())))
     };
-    let (username, password) = from_keys().or_else(|| new.iter().find_map(from_url))?;
 
+    let (username, password) = from_keys()
+        .or_else(|| new.iter().find_map(from_connection_string))
+        .or_else(|| new.iter().find_map(from_text))?;
     let mut login = generated.clone();
     login.extend([("username".to_owned(), username), ("password".to_owned(), password)]);
     Some(login)

@@ -1,7 +1,7 @@
 //! Gathers the facts for the plan: what destinations have, who else holds a credential, and what its server says.
 
 pub(crate) mod deleted;
-mod hand_made;
+pub(crate) mod hand_made;
 pub(crate) mod identity;
 pub(crate) mod login;
 pub(crate) mod pushed;

@@ -9,6 +9,7 @@ use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
 
+use super::login::Setting;
 use crate::credential::ledger::Ledger;
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::Record;
@@ -27,6 +28,8 @@ pub(crate) struct SearchValues {
     pub(crate) carried: Vec<SecretBytes>,
     /// The secrets that are revoked, and that the target does not have.
     pub(crate) revoked: Vec<SecretBytes>,
+    /// The host of the login check, or "".
+    pub(crate) server: String,
 }
 
 impl Owner<'_> {
@@ -81,7 +84,13 @@ impl Owner<'_> {
             it.needs_values() || last_of_removed_generator.is_some_and(|last| last.uid == it.uid)
         };
 
-        let mut values = SearchValues::default();
+        let setting = Setting::of(self.object).ok().flatten();
+        let server =
+            setting.zip(ledger.companion.current_values()).and_then(|(it, values)| it.server(values).ok());
+        let mut values = SearchValues {
+            server: server.map(|(it, _)| it.host()).unwrap_or_default(),
+            ..SearchValues::default()
+        };
         for (name, record) in ledger.records.iter().filter(|(_, it)| is_sought(it) && it.deadline.is_none()) {
             // A credential needs no extra values if each generation that lists it has it from a generator.
             let its_generations =

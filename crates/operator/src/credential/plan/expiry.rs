@@ -61,6 +61,16 @@ pub(crate) fn replacement(credential: &Credential, term: Term, share: Share) -> 
     Some(due.max(since.checked_add(shortest).ok()?))
 }
 
+/// When to read a value again that its store replaces at the time `changes`, and that was last `read` then. A store
+/// that is late is read again after a pause, which grows with its delay.
+pub(crate) fn reread(changes: Timestamp, read: Timestamp) -> Timestamp {
+    if read < changes {
+        return changes;
+    }
+    let pause = (span(changes, read) / 30).clamp(Duration::from_secs(1), Duration::from_secs(300));
+    read.checked_add(pause).unwrap_or(Timestamp::MAX)
+}
+
 /// The time until the next renewal, which is due after a third of what the last one granted.
 pub(crate) fn renewal(term: Term, now: Timestamp) -> Duration {
     let Some(last) = term.renewed.filter(|last| *last <= now) else { return Duration::ZERO };
@@ -102,6 +112,13 @@ mod tests {
         let mut fixed = credential;
         fixed.fixed = true;
         assert_eq!(replacement(&fixed, lease(100, Some(100), None), Share(50)), None);
+    }
+
+    #[test]
+    fn a_store_that_is_late_is_read_ever_more_rarely() {
+        for (read, expected) in [(10, 100), (100, 101), (104, 105), (400, 410), (90_000, 90_300)] {
+            assert_eq!(reread(at(100), at(read)), at(expected));
+        }
     }
 
     #[test]

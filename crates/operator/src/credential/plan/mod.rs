@@ -6,6 +6,7 @@
 //! the findings of surveys (`server`), those of `sessions`, and a `status`.
 //! `request` says whether a request of `coffer rotate` may run, and how it has ended.
 
+pub(crate) mod after_delivery;
 pub(crate) mod clients;
 mod deadline;
 pub(crate) mod expiry;

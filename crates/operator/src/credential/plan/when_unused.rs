@@ -25,7 +25,8 @@ use super::request::receipt;
 use super::revocation::REVOCATION_LIMIT;
 use super::sessions::{self, SessionFacts, WatchedLogin};
 use super::{
-    Action, Needs, Observed, Plan, Presence, State, deadline, expiry, forecast, history, keep, server, status,
+    Action, Needs, Observed, Plan, Presence, State, after_delivery, deadline, expiry, forecast, history,
+    keep, server, status,
 };
 use crate::context::schedule;
 use crate::credential::ledger::companion::{fallback, is_listed};
@@ -519,6 +520,7 @@ pub(super) fn summarize(
     if record.halt.is_empty() {
         record.failed_workload = None;
     }
+    after_delivery::note(record, now);
 
     // Note what would keep an emergency rotation from replacing the current credential if it leaked.
     record.emergency_obstacle = server::emergency_obstacle(ledger, facts, &mut next.wake, now);

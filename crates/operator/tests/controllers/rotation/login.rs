@@ -253,7 +253,7 @@ async fn a_mistake_in_the_annotation_is_named_and_delivers_nothing() {
     for (text, expected) in [
         ("", "either a URL or url-key"),
         ("localhost", "NAME=VALUE"),
-        ("redis://localhost", "must start with"),
+        ("amqp://localhost", "must start with"),
         ("postgresql://ann:hunter2@localhost/shop", "must not have a user"),
         ("url-key=a url-key=b", "repeated"),
         ("url-key=a password=hunter2", "the options are"),

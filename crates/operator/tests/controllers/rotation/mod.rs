@@ -4,6 +4,7 @@
 //! the order of their issue. So `site.state() == (2, vec![1, 2], Stage::Rolling)` says that the target has the
 //! second lease, that the first two are valid, and that workloads are being restarted.
 
+pub(crate) mod account;
 mod agreement;
 mod annotation;
 pub(crate) mod clients;

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_operator::holders::{Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy};
+use coffer_operator::holders::{
+    CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy,
+};
 use coffer_providers::contract::{
     Generated, Generator, Lifetime, OpenSessions, ProviderContext, ProviderError, Relation, SecretMap,
     Survey, ValidCredential,
@@ -125,6 +127,12 @@ pub(crate) struct Outside {
     pub(crate) issues_bad_ones: bool,
     /// Whether the generator has a login check.
     pub(crate) has_login_check: bool,
+    /// If it is set, the server has one account with this password, in place of leases.
+    pub(crate) only_password: Option<String>,
+    /// The number of passwords that were chosen for that account.
+    pub(crate) prepared: usize,
+    /// The number of calls that pass after the next change of that password, before one kills the operator.
+    pub(crate) calls_after_change: Option<u64>,
     /// The number of login checks that have failed.
     pub(crate) rejections: usize,
     /// Whether a revocation succeeds without effect.
@@ -193,6 +201,9 @@ impl Outside {
 
     /// Returns whether a login with `value` succeeds. Any value that is no lease works, except [`WRONG`].
     pub(crate) fn works(&self, value: &str, now: Duration) -> bool {
+        if let Some(password) = &self.only_password {
+            return password == value;
+        }
         number(value).map_or(value != WRONG, |id| self.leases[id - 1].works && self.live(now).contains(&id))
     }
 
@@ -301,7 +312,7 @@ impl Services {
 
     /// Applies `effect` to the external state at the present monotonic time, subject to the fault that the link
     /// chooses for `backend`.
-    async fn call<T>(
+    pub(super) async fn call<T>(
         &self,
         backend: &str,
         effect: impl FnOnce(&mut Outside, Duration) -> T,
@@ -587,6 +598,19 @@ impl Generator for Services {
 
 #[async_trait]
 impl Holders for Services {
+    async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String> {
+        let find = |outside: &mut Outside, _| {
+            let is_copied =
+                outside.copy.as_ref().is_some_and(|it| it.as_bytes() == cut_over.password.expose());
+            let is_pinned = outside.workloads.iter().any(|it| it.is_pinned && it.running.is_some());
+            [(is_copied, "a copy has it"), (is_pinned, "a workload cannot restart")]
+                .into_iter()
+                .find(|it| it.0)
+                .map(|it| it.1.to_owned())
+        };
+        self.call(SEARCH, find).await.unwrap_or_else(|error| Some(error.to_string()))
+    }
+
     async fn is_consumed(&self, _: &ObjectKey) -> Option<bool> {
         let has_pod = |it: &Workload| it.running.is_some() || it.failing.is_some();
         let found = self.call(SEARCH, |outside, _| outside.workloads.iter().any(has_pod)).await;
@@ -652,7 +676,9 @@ impl Inspection for Services {
         }
 
         let mut rollout = Rollout::Complete;
-        let count = self.outside.lock().workloads.len();
+        // The first workload is the server, for a login check that has one.
+        let is_awaited = self.inquiry.as_ref().is_some_and(|it| it.awaited_server.is_some());
+        let count = self.outside.lock().workloads.len().min(if is_awaited { 1 } else { usize::MAX });
         for index in 0..count {
             let restart = |outside: &mut Outside, now: Duration| {
                 let workload = &outside.workloads[index];

@@ -21,6 +21,7 @@ use coffer_types::time::Clock as _;
 use parking_lot::MutexGuard;
 use serde_json::{Value as Json, json};
 
+use super::account::Account;
 use super::outside::{Mistake, Outside, Services, Workload};
 use crate::generators::STATES;
 use crate::simulation::faults::{Faults, Link};
@@ -123,7 +124,11 @@ impl Site {
         self.world.options.rotations = Some(rotations);
 
         self.world.options.generators.retain(|generator| generator.kind() != Generator::kind(&services));
-        self.world.options.generators.push(Arc::new(services.clone()));
+        let has_one_password = self.outside().only_password.is_some();
+        self.world.options.generators.push(match has_one_password {
+            true => Arc::new(Account(services.clone())),
+            false => Arc::new(services.clone()),
+        });
 
         let interceptor =
             Arc::new(move |method: &_, location: &_, body: &mut _| services.request(method, location, body));

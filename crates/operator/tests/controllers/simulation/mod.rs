@@ -4,7 +4,7 @@
 //!   edits, renames, restores, periods under ESO, rejected writes, outages and kills. It checks the six
 //!   invariants of `docs/syncing/operator.md`, and that every valid manifest is Ready in the end.
 //! - `defaults` covers generated values that have no annotation, and the pods that hold them.
-//! - `rotation`, `life_cycle` and `applications` cover the rotation of credentials.
+//! - `rotation`, `life_cycle`, `applications` and `in_place` cover the rotation of credentials.
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed. A seed fixes the scenario,
 //! although the order of concurrent tasks can still vary. Some tests name particular seeds, so a change to the
@@ -13,6 +13,7 @@
 mod applications;
 mod defaults;
 pub(crate) mod faults;
+mod in_place;
 mod life_cycle;
 mod manifests;
 mod outside;

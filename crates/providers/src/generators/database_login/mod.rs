@@ -1,6 +1,7 @@
-//! A database login that replaces itself: two passwords of a `user`, or the logins of a `role`.
+//! A database login that replaces itself: the passwords of a `user`, or the logins of a `role`.
 
 mod hand_made;
+mod in_place;
 mod logins;
 mod passwords;
 mod role;
@@ -19,8 +20,8 @@ use self::spec::Spec;
 use self::user::Account;
 use super::issuing;
 use crate::contract::{
-    Cause, Claim, FailureKind, Generated, GeneratorBackend, OpenSessions, Prepared, ProviderContext,
-    ProviderError, Relation, Result, SecretMap, Survey, config, parse,
+    AdministratorSecret, Cause, Claim, FailureKind, Generated, GeneratorBackend, OpenSessions, Prepared,
+    ProviderContext, ProviderError, Relation, Result, SecretMap, Survey, config, parse,
 };
 use crate::login::sql::{Connection, Database, Role};
 use crate::login::{Credential, Outcome, SessionWatch, Sessions};
@@ -35,7 +36,7 @@ async fn administer<T, F: Future<Output = Result<T>>>(
     work: impl FnOnce(Box<dyn Connection>) -> F,
 ) -> Result<T> {
     let database = spec.database(context).await?;
-    let administrator = spec.administrator(context).await?;
+    let (administrator, _unchanged) = spec.borrow_administrator(context).await?;
     let connected = async {
         let server = database.connect(&administrator, Role::Administrator, context).await;
         let server = server.map_err(|error| match error {
@@ -56,6 +57,7 @@ async fn disable(spec: &Spec, state: &Json, ends_sessions: bool, context: &Provi
     let work = |server| async move {
         has_connected.store(true, Ordering::Relaxed);
         match spec.user {
+            Some(ref user) if spec.has_one_slot() => in_place::release(server, user, ends_sessions).await,
             Some(_) => Account::lock(server, spec, context).await?.remove(&state, ends_sessions).await,
             None => role::disable(server, spec, state, ends_sessions, context).await,
         }
@@ -100,12 +102,18 @@ impl GeneratorBackend for DatabaseLogin {
 
     async fn choose(spec: Spec, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
         let spec = &spec;
+        spec.database(context).await?;
+        spec.require_lasting_administrator(claim, context).await?;
         let username = match &spec.user {
             None => {
                 let work = |mut server: Box<dyn Connection>| async move {
                     role::free_name(&mut *server, spec, context).await
                 };
                 administer(spec, context, work).await?
+            }
+            Some(user) if spec.has_one_slot() => {
+                administer(spec, context, |server| in_place::check_issue(server, user)).await?;
+                user.clone()
             }
             Some(user) => {
                 let work = |server| async { Account::lock(server, spec, context).await?.occupants() };
@@ -126,17 +134,20 @@ impl GeneratorBackend for DatabaseLogin {
     }
 
     async fn enable(spec: Spec, prepared: &Generated, context: &ProviderContext) -> Result<()> {
-        let state = parse(prepared.state.as_ref().unwrap_or(&Json::Null), "invalid state")?;
+        let state = || parse(prepared.state.as_ref().unwrap_or(&Json::Null), "invalid state");
         let password = text(&prepared.data, "password")?;
 
         let work = |server| async {
             match spec.user {
+                Some(ref user) if spec.has_one_slot() => {
+                    in_place::change(server, user, password, spec.password_format).await.map(|()| Vec::new())
+                }
                 Some(_) => Account::lock(server, &spec, context)
                     .await?
-                    .add(&state, password)
+                    .add(&state()?, password)
                     .await
                     .map(|()| Vec::new()),
-                None => role::enable(server, &spec, &state, password, context).await,
+                None => role::enable(server, &spec, &state()?, password, context).await,
             }
         };
         for warning in administer(&spec, context, work).await? {
@@ -212,6 +223,14 @@ impl GeneratorBackend for DatabaseLogin {
         spec.user.clone()
     }
 
+    fn has_one_slot(spec: &Spec) -> bool {
+        spec.has_one_slot()
+    }
+
+    fn administrator_secret_of(spec: &Spec) -> Option<AdministratorSecret> {
+        spec.administrator_secret()
+    }
+
     fn compare_specs(issued: &Json, present: &Json) -> Relation {
         match [issued, present].map(|spec| parse::<Spec>(spec, "invalid spec")) {
             [Ok(issued), Ok(present)] => issued.relation(&present),
@@ -223,6 +242,7 @@ impl GeneratorBackend for DatabaseLogin {
         let spec = &spec;
         let work = |mut server: Box<dyn Connection>| async move {
             match spec.user {
+                Some(ref user) if spec.has_one_slot() => in_place::check_issue(server, user).await,
                 Some(_) => Account::lock(server, spec, context).await?.check_issue(spec).await,
                 None => role::check_issue(&mut *server, spec, context).await,
             }
@@ -241,6 +261,10 @@ impl GeneratorBackend for DatabaseLogin {
         // The check comes last, because its failure can leave a transaction aborted.
         let work = |mut server: Box<dyn Connection>| async move {
             Ok(match spec.user {
+                Some(ref user) if spec.has_one_slot() => (
+                    Vec::new(),
+                    if checks_issue { Some(in_place::check_issue(server, user).await) } else { None },
+                ),
                 Some(_) => {
                     let mut account = Account::lock(server, spec, context).await?;
                     let others = account.survey(state).await?;

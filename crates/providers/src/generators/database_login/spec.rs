@@ -2,15 +2,16 @@
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tokio::sync::OwnedRwLockReadGuard;
 
-use crate::contract::{ProviderContext, Relation, Result, config};
+use crate::contract::{AdministratorSecret, Claim, ProviderContext, Relation, Result, config};
 use crate::credentials::Trust;
 use crate::generators::issuing::DeliveryDelay;
-use crate::login::Credential;
 use crate::login::sql::{Database, Engine, PasswordFormat, TlsMode};
+use crate::login::{Credential, administrators};
 use crate::references::{NAME_PATTERN, SecretKeySelector};
 
-/// Alternates between two passwords of a MySQL or MariaDB account, or between two logins of a database.
+/// Alternates between two logins of a database, or replaces the password of an existing account.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Spec {
@@ -25,7 +26,7 @@ pub(crate) struct Spec {
     /// The application's database.
     #[schemars(length(min = 1, max = 64))]
     pub(super) database: String,
-    /// For MySQL, an existing account that gets a second password. Set either this or `role`.
+    /// An existing account. On MySQL it gets a second password, and on PostgreSQL its only one is replaced. Set either this or `role`.
     #[schemars(length(min = 1, max = 128))]
     pub(super) user: Option<String>,
     /// The host of that account, if several have its name.
@@ -46,7 +47,7 @@ pub(crate) struct Spec {
     #[serde(default)]
     #[schemars(length(max = 128))]
     pub(super) username_suffix: String,
-    /// A Secret with the login of a user that can manage logins.
+    /// A Secret with the login of a user that can manage logins. If it is the target, `user` changes its own password.
     admin_secret_ref: AdminSecret,
     /// How the connection is protected.
     #[serde(default)]
@@ -127,6 +128,64 @@ impl Spec {
         }
     }
 
+    /// Whether a new password replaces the account's only one.
+    pub(super) fn has_one_slot(&self) -> bool {
+        self.engine == Engine::Postgresql && self.user.is_some()
+    }
+
+    pub(super) fn administrator_secret(&self) -> Option<AdministratorSecret> {
+        let AdminSecret { name, password_key, .. } = &self.admin_secret_ref;
+        let password_key = password_key.as_deref().unwrap_or("password").to_owned();
+        (!self.has_shared_administrator()).then(|| AdministratorSecret { name: name.clone(), password_key })
+    }
+
+    /// Whether `administrator` is the account that this generator rotates.
+    pub(super) fn rotates(&self, administrator: &Credential) -> bool {
+        let name = &administrator.username;
+        self.user
+            .as_deref()
+            .is_some_and(|user| user == name || name.strip_suffix(&self.username_suffix) == Some(user))
+    }
+
+    /// Fails unless the administrator's Secret gets the new password exactly if that is the administrator's.
+    pub(super) async fn require_lasting_administrator(
+        &self,
+        claim: &Claim,
+        context: &ProviderContext,
+    ) -> Result<()> {
+        let is_target =
+            self.administrator_secret().is_some_and(|it| claim.target == format!("Secret/{}", it.name));
+        if !is_target && self.user.is_none() {
+            return Ok(());
+        }
+        match (self.rotates(&self.administrator(context).await?), is_target) {
+            (true, false) => Err(config(
+                "user is the administrator, whose password a rotation would end, so the target must be the Secret of adminSecretRef",
+            )),
+            (false, true) => {
+                Err(config("the target is the Secret of adminSecretRef, so user must be the administrator"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the administrator's login, and keeps this process from changing its password while the guard exists.
+    pub(super) async fn borrow_administrator(
+        &self,
+        context: &ProviderContext,
+    ) -> Result<(Credential, Option<OwnedRwLockReadGuard<()>>)> {
+        // Whoever changes that password holds the lock already.
+        if self.has_one_slot()
+            && let administrator = self.administrator(context).await?
+            && self.rotates(&administrator)
+        {
+            return Ok((administrator, None));
+        }
+        let AdminSecret { name, namespace, .. } = &self.admin_secret_ref;
+        let guard = administrators::lock(context.namespace(namespace.as_deref())?, name).read_owned().await;
+        Ok((self.administrator(context).await?, Some(guard)))
+    }
+
     pub(super) fn requires_tls(&self) -> bool {
         self.tls.require_on_server
     }
@@ -147,9 +206,19 @@ impl Spec {
         let rules = [
             (has_user != self.role.is_empty(), "set either user or role"),
             (
-                has_user && is_postgresql,
-                "user is only for MySQL and MariaDB, because a PostgreSQL user has one password; set role instead",
+                self.has_one_slot() && self.has_shared_administrator(),
+                "on PostgreSQL, user needs an adminSecretRef in its own namespace, because two namespaces would replace each other's password; set role instead",
             ),
+            (
+                self.has_one_slot() && self.delivery_delay.is_some(),
+                "deliveryDelay would be an outage for a PostgreSQL user, which has one password; remove it, or set role",
+            ),
+            (
+                self.has_one_slot()
+                    && self.user.as_ref().is_some_and(|it| 63 < it.len() || it.contains('\0')),
+                "user must have at most 63 bytes and no NUL character",
+            ),
+            (is_postgresql && self.user_host.is_some(), "userHost is only for MySQL"),
             (!has_user && self.user_host.is_some(), "userHost needs user"),
             (self.database.is_empty(), "database must not be empty"),
             (
@@ -221,9 +290,6 @@ impl Spec {
                 String::from_utf8_lossy(name.map_err(|error| error.context(field))?.expose()).into_owned()
             }
         };
-        if self.user.as_ref() == Some(&username) {
-            return Err(config("user must not be the administrator, whose password a rotation would end"));
-        }
         Ok(Credential::new(username, password))
     }
 }

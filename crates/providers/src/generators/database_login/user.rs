@@ -1,7 +1,5 @@
 //! An existing account whose two passwords take turns. Nothing else about it changes, and it always keeps one.
 
-use std::cmp::Reverse;
-
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
@@ -12,13 +10,10 @@ use super::spec::Spec;
 use crate::contract::{
     Cause, Generated, ProviderContext, ProviderError, Result, SecretMap, ValidCredential, config,
 };
-use crate::generators::issuing::is_searchable;
+use crate::login::Outcome;
+use crate::login::guesses::{Guess, guesses};
 use crate::login::sql::{Connection, TwoPasswords, User};
-use crate::login::{Credential, Outcome, Target};
 
-/// How many values of the target Secret are tried as the account's password from before Coffer. More failures could
-/// lock the account.
-const MAX_GUESSES: usize = 2;
 /// The number of characters of its ID by which a leftover password is named.
 const NAME_LENGTH: usize = 8;
 
@@ -238,7 +233,7 @@ pub(super) async fn find_original(
     target: &SecretMap,
     context: &ProviderContext,
 ) -> Result<Option<Generated>> {
-    let Some(user) = &spec.user else { return Ok(None) };
+    let Some(user) = spec.user.as_ref().filter(|_| !spec.has_one_slot()) else { return Ok(None) };
     let work = |server| async { Ok(Account::lock(server, spec, context).await?.passwords) };
     let passwords = administer(spec, context, work).await?;
     let Some(original) = passwords.iter().find(|it| !matches!(it.keeper, Keeper::Operator(_))) else {
@@ -257,52 +252,4 @@ pub(super) async fn find_original(
         }
     }
     Ok(None)
-}
-
-struct Guess {
-    /// The target's value as it is, which may be a whole URL.
-    value: SecretBytes,
-    credential: Credential,
-}
-
-/// The passwords that `target` may have for `user`, with the likeliest first.
-fn guesses(user: &str, target: &SecretMap) -> Vec<Guess> {
-    let mut found = Vec::new();
-    for (key, value) in target {
-        let key = key.to_lowercase();
-        let has = |words: &[&str]| words.iter().any(|word| key.contains(word));
-        let url = str::from_utf8(value.expose()).ok().and_then(|it| Target::parse(it).ok()?.1);
-        let is_url = url.is_some();
-        let credential = url.or_else(|| has(&["pass", "pwd"]).then(|| Credential::new(user, value.clone())));
-
-        if let Some(credential) =
-            credential.filter(|it| it.username == user && is_searchable(it.password.expose()))
-        {
-            let rank = Reverse((is_url, has(&["db", "database", "sql"]), Reverse(key.len())));
-            found.push((rank, Guess { value: value.clone(), credential }));
-        }
-    }
-    found.sort_by_key(|(rank, _)| *rank);
-    found.into_iter().map(|(_, guess)| guess).take(MAX_GUESSES).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_two_likeliest_passwords_of_a_target_are_tried() {
-        let target = [
-            ("OTHER_URL", "mysql://other:value-of-other@db/shop"),
-            ("URL", "mysql://app:value%2Fof-url@db/shop"),
-            ("db-pass", "changeme"),
-            ("mysql-password", "value-of-user"),
-            ("mysql-root-password", "value-of-root"),
-            ("smtp-pass", "value-of-mail"),
-        ];
-        let target = target.map(|(key, value)| (key.to_owned(), value.to_owned().into())).into();
-        let guesses = guesses("app", &target);
-        let tried = guesses.iter().map(|it| str::from_utf8(it.credential.password.expose()).unwrap());
-        assert_eq!(Vec::from_iter(tried), ["value/of-url", "value-of-user"]);
-    }
 }

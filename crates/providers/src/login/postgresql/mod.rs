@@ -1,6 +1,7 @@
 //! A connection to PostgreSQL. The mark of a login is the comment on its role.
 
 mod sessions;
+mod user;
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -27,8 +28,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::settings::copy::copy;
 use super::sql::{
-    Account, Connection, Database, Grant, Identity, PasswordFormat, Progress, RESPONSE_LIMIT, Role,
-    TRIAL_LOGIN, TlsMode, failure,
+    Account, Connection, Database, Grant, Identity, OnePassword, PasswordFormat, Progress, RESPONSE_LIMIT,
+    Role, TRIAL_LOGIN, TlsMode, failure,
 };
 use super::{Credential, Session};
 use crate::contract::{ProviderError, Result, config};
@@ -172,6 +173,22 @@ impl Postgresql {
     /// Runs statements and returns the first row, which is empty if there is none.
     async fn run(&mut self, statements: &str) -> Result<Vec<String>> {
         Ok(self.rows(statements).await?.into_iter().next().unwrap_or_default())
+    }
+
+    /// Runs `statement` with the clause that sets `password`.
+    async fn run_with_password(
+        &mut self,
+        statement: &str,
+        password: &str,
+        format: PasswordFormat,
+    ) -> Result<()> {
+        let secret = escape_literal(&match format {
+            // The server logs a statement that fails, so it gets no password.
+            PasswordFormat::Hash => postgres_protocol::password::scram_sha_256(password.as_bytes()),
+            PasswordFormat::Plain => password.to_owned(),
+        });
+        let result = self.run(&format!("{statement} PASSWORD {secret}")).await;
+        result.map(drop).map_err(|error| failure(&error.to_string().replace(password, "<password>")))
     }
 
     /// Grants `role` to `login`, and explains a denial. From version 16 on, only a superuser can give anybody the
@@ -409,13 +426,12 @@ impl Connection for Postgresql {
         let role = escape_identifier(grant.role);
         if grant.progress != Progress::Enabled {
             let verb = if grant.progress == Progress::Absent { "CREATE" } else { "ALTER" };
-            let secret = escape_literal(&match grant.password_format {
-                // The server logs a statement that fails, so it gets no password.
-                PasswordFormat::Hash => postgres_protocol::password::scram_sha_256(grant.password.as_bytes()),
-                PasswordFormat::Plain => grant.password.to_owned(),
-            });
-            let result = self.run(&format!("{verb} ROLE {login} LOGIN PASSWORD {secret}")).await;
-            result.map_err(|error| failure(&error.to_string().replace(grant.password, "<password>")))?;
+            self.run_with_password(
+                &format!("{verb} ROLE {login} LOGIN"),
+                grant.password,
+                grant.password_format,
+            )
+            .await?;
         }
 
         // A repeated attempt does all of this again, because any of it may be why the login has failed its check.
@@ -438,8 +454,9 @@ impl Connection for Postgresql {
 
     async fn end_sessions(&mut self, username: &str) -> Result<()> {
         let name = escape_literal(username);
-        let query =
-            format!("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = {name}");
+        let query = format!(
+            "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = {name} AND pid <> pg_backend_pid()"
+        );
         self.run(&query).await.map(drop)
     }
 
@@ -448,6 +465,10 @@ impl Connection for Postgresql {
         let query = "SET LOCAL ROLE NONE; SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity \
                      WHERE usename = session_user AND pid <> pg_backend_pid()";
         self.run(query).await.map(drop)
+    }
+
+    fn with_one_password(self: Box<Self>) -> Option<Box<dyn OnePassword>> {
+        Some(self)
     }
 }
 

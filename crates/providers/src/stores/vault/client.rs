@@ -60,7 +60,9 @@ impl SecretsClient for Client {
         let start = self.api.context().clock().now();
         let body = self.read(&self.mount.data(&remote.key)?, &remote.version).await?;
         let body = body.ok_or_else(ProviderError::not_found)?;
-        Ok((kv::data_document(&body, false)?, Box::pin(lease::examine(&self.api, &body, start)).await.0))
+        let document =
+            Document { changes: lease::next_rotation(&body, start), ..kv::data_document(&body, false)? };
+        Ok((document, Box::pin(lease::examine(&self.api, &body, start)).await.0))
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {

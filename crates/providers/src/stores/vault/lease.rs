@@ -74,6 +74,9 @@ struct Content {
     accessor: Option<serde::de::IgnoredAny>,
     client_id: Option<serde::de::IgnoredAny>,
     ttl: Json,
+    /// If this field is present, the response describes a static role, and `ttl` is the time until its rotation.
+    last_vault_rotation: Json,
+    rotation_period: Json,
 }
 
 impl Content {
@@ -118,6 +121,18 @@ pub(crate) async fn examine(
         login,
     });
     (ends.into_iter().flatten().min(), lease)
+}
+
+/// When the server will rotate the static role whose password `body` has. The request began at `start`.
+pub(crate) fn next_rotation(body: &SecretBytes, start: Timestamp) -> Option<Timestamp> {
+    // A KV secret can have fields of these names too, but it also has a duration.
+    let content = parse(body).ok().filter(|grant| grant.lease_duration == 0)?.data?;
+    let last = content.last_vault_rotation.as_str()?.parse::<Timestamp>().ok()?;
+    Some(match u64::try_from(content.ttl.as_i64()?) {
+        Ok(seconds @ 1..) => after(start, seconds),
+        // The server checks its roles every few seconds, so a rotation is overdue for a while.
+        _ => content.rotation_period.as_u64().map_or(start, |period| after(last, period).min(start)),
+    })
 }
 
 impl Lease {

@@ -102,6 +102,7 @@ impl OtherCopy {
             verdict: self.verdict,
             lacks_value: self.has_old_value || !self.keys.is_empty(),
             has_new_value: self.has_new_value,
+            is_declared: self.kind.is_declared(),
             last_change: self.last_change,
         }
     }

@@ -43,4 +43,12 @@ pub(super) enum Error {
     Shared,
     #[error("{owner} rotates the user {account} already. Read its Secret, or use another user")]
     Taken { owner: String, account: String },
+    #[error(
+        "a new password ends this account's present one, so it needs an ExternalSecret with the annotation coffer.dev/retire, which restarts the holders"
+    )]
+    InPlaceWithoutRotation,
+    #[error(
+        "the target has the administrator's only password, so no deletion may take it along. Set target.creationPolicy to Merge, and target.deletionPolicy to Retain"
+    )]
+    OnlyCopy,
 }

@@ -118,8 +118,6 @@ pub(crate) struct Run {
     pub(crate) reserved: Reserved,
     /// The labels of the internal Secrets that this run writes.
     pub(crate) labels: Labels,
-    /// Whether a new credential goes into an existing target that has no credential from Coffer for that entry yet.
-    pub(crate) takes_over: bool,
     /// Whether a generator has failed only because its server allows no further credential until an earlier rotation
     /// has revoked one.
     pub(crate) awaits_rotation: bool,
@@ -150,7 +148,7 @@ impl Run {
             reach: Reach::Pods,
             reserved: Reserved::default(),
             labels: Labels::new(),
-            takes_over: false,
+
             awaits_rotation: false,
             former_places: Vec::new(),
             revocable: BTreeSet::new(),
@@ -222,7 +220,9 @@ impl Run {
         all.extend(
             self.undelivered.issued.iter().map(|(key, issued)| (key.clone(), issued.credential.clone())),
         );
-        all.retain(|_, credential| credential.term.is_some() || !credential.state.is_empty());
+        all.retain(|_, credential| {
+            credential.term.is_some() || credential.changes.is_some() || !credential.state.is_empty()
+        });
         self.kept.keys().all(is_named).then_some(all)
     }
 
@@ -334,6 +334,12 @@ impl Run {
     /// The generator entries whose values are credentials that get revoked.
     pub(crate) fn revocable(&self) -> &BTreeSet<String> {
         &self.revocable
+    }
+
+    /// The prepared passwords that are not valid yet, because each will replace the only one of its account.
+    pub(crate) fn inactive_passwords(&self) -> Vec<(&Resolved, &SecretMap)> {
+        let issued = self.undelivered.issued.values().filter(|it| it.resolved.changes_in_place());
+        issued.map(|it| (&it.resolved, &it.data)).collect()
     }
 
     /// When the oldest value was issued. The next refresh counts from then, because credentials expire.
@@ -477,7 +483,7 @@ impl Run {
         (issued, at): (contract::Generated, Timestamp),
         recording: &Recording,
     ) -> Issued {
-        let contract::Generated { data, state, lifetime, has_fixed_expiry, lease } = issued;
+        let contract::Generated { data, state, lifetime, has_fixed_expiry, changes, lease } = issued;
 
         // The note is Coffer's annotation on a GeneratorState. `logins` are the Secrets that the generator used.
         let own_secrets = recording.secrets().into_iter().filter(|it| it.namespace == self.owner.namespace);
@@ -514,6 +520,7 @@ impl Run {
             None => {}
         }
         credential.fixed = has_fixed_expiry;
+        credential.changes = changes;
         credential.state = state.as_ref().filter(|_| states_are_enabled).map_or(credential.state, name_of);
 
         Issued {

@@ -24,7 +24,6 @@ impl Run {
         if Credentials::all(&target.metadata).any(|it| it.entries.contains_key(key)) {
             return Ok(());
         }
-        self.takes_over = true;
 
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         let Some(original) =

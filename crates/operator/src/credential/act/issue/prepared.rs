@@ -7,6 +7,7 @@ use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::secret::Secret;
 use coffer_providers::contract::{Cause, Claim, Generated, Prepared, ProviderContext, SecretMap};
 use coffer_providers::login::Outcome;
+use coffer_resolver::spec::{CreationPolicy, DeletionPolicy, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -36,6 +37,11 @@ impl Run {
             return Err(Error::Unrecordable);
         }
 
+        if resolved.changes_in_place() && (self.reach.is_pods() || self.destination.secret().is_none()) {
+            return Err(Error::InPlaceWithoutRotation);
+        }
+        self.require_lasting_target(resolved)?;
+
         // Read the Secret in which an earlier attempt may have stored its values.
         let suffix = format!("{PREPARED}-{:.8}", record::owner_key(&self.owner, key));
         let secret_key = internal::key(&ObjectKey::new(&self.owner.namespace, &self.owner.name), &suffix);
@@ -50,7 +56,7 @@ impl Run {
         // the copy in this process's memory knows whether a destination may have had the values (`exposed`).
         let unfinished = self.unfinished(resolved, &secret).await?;
         let is_repeated = unfinished.is_some();
-        let issued = match (unfinished, self.undelivered.issued.remove(key)) {
+        let mut issued = match (unfinished, self.undelivered.issued.remove(key)) {
             (Some(stored), Some(in_memory)) if stored.credential.state == in_memory.credential.state => {
                 Issued { exposed: in_memory.exposed, ..stored }
             }
@@ -68,6 +74,9 @@ impl Run {
             }
         };
 
+        // Nothing may order the end of a password that can become the account's only one.
+        issued.exposed |= resolved.changes_in_place();
+
         // Note that the credential waits for its delivery, and that it replaces the older ones of this entry.
         let state = issued.state.as_ref().map(|it| it["spec"]["state"].clone());
         let prepared = Generated { state, ..issued.data.clone().into() };
@@ -75,6 +84,11 @@ impl Run {
         self.undelivered.issued.insert(key.to_owned(), issued);
         self.revocable.insert(key.to_owned());
         self.supersede(key);
+
+        // Such a password is made valid at the last moment, just before the target is written.
+        if resolved.changes_in_place() {
+            return Ok(prepared.data);
+        }
 
         // After a leak, skip the activation if an earlier attempt's values already log in. Repeating it would drop the
         // settings taken over from the leaked login, which only a failed check justifies.
@@ -106,6 +120,20 @@ impl Run {
             return Err(Error::Untried(why));
         }
         Ok(prepared.data)
+    }
+
+    /// Fails if the destination is the generator's own login, and a deletion of its ExternalSecret would take it along.
+    fn require_lasting_target(&self, resolved: &Resolved) -> Result<(), Error> {
+        let administrator = resolved.generator().administrator_secret(resolved.spec());
+        if administrator.is_none_or(|it| self.destination.secret() != Some(&it.name)) {
+            return Ok(());
+        }
+        let owner =
+            self.shared.caches.external_secrets.get(&ObjectKey::new(&self.owner.namespace, &self.owner.name));
+        let lasts = |spec: &Spec| {
+            spec.target.creation != CreationPolicy::Owner && spec.target.deletion == DeletionPolicy::Retain
+        };
+        owner.is_some_and(|it| it.spec.as_deref().is_ok_and(lasts)).then_some(()).ok_or(Error::OnlyCopy)
     }
 
     /// Writes the values of `issued` and the name of its GeneratorState into `secret`, which goes with the owner.

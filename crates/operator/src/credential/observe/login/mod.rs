@@ -8,11 +8,12 @@ use std::time::Duration;
 use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::contract::{ProviderContext, ProviderError};
-use coffer_providers::login::{Outcome, Sessions, Target};
+use coffer_providers::login::{Authentication, Outcome, Sessions, Target};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::SECRETS;
 
 pub(crate) use self::setting::Setting;
+pub use self::setting::awaited_server;
 use self::setting::{Authority, Login};
 use crate::context::lockouts::LoginId;
 use crate::context::schedule;
@@ -95,8 +96,8 @@ impl Probe {
         match &outcome {
             Outcome::Accepted => lockouts.accepted(login),
             // A database's user is often created or enabled minutes later, and its checks have their own pauses.
-            Outcome::Rejected(_) if matches!(self, Self::Annotated(both) if !both.1.target.takes_token()) => {
-            }
+            Outcome::Rejected(_) if matches!(self, Self::Annotated(both) if both.1.target.authentication() != Authentication::Http) =>
+                {}
             Outcome::Rejected(cause) => lockouts.rejected(login, cause, context.view.clock.monotonic()),
             _ => {}
         }
@@ -217,6 +218,16 @@ impl Change {
             present_state: None,
             lifetime: None,
         })
+    }
+
+    /// Whether the new credential is that of an annotation with `after-delivery`.
+    pub(crate) fn is_after_delivery(&self) -> bool {
+        matches!(&self.new, Ok(Probe::Annotated(both)) if both.0.is_after_delivery)
+    }
+
+    /// Whether the new credential replaces the only password of its account.
+    pub(crate) fn is_in_place(&self) -> bool {
+        matches!(&self.new, Ok(Probe::Generated(resolved, _)) if resolved.changes_in_place())
     }
 
     /// The change of the generator entry `index` between two generations, or `None` if its values stay the same.

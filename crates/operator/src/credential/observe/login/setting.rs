@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 
 use coffer_model::annotations::login::CHECK;
 use coffer_model::secret::SecretMap;
-use coffer_providers::login::{Credential, Target};
-use coffer_resolver::spec::ExternalSecret;
+use coffer_providers::login::{Authentication, Credential, Target};
+use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_types::SecretBytes;
 
 /// The parsed annotation `coffer.dev/check-login`.
 #[derive(Clone)]
 pub(crate) struct Setting {
     server: Server,
-    username_key: String,
-    password_key: String,
-    token_key: String,
+    username_key: Option<String>,
+    password_key: Option<String>,
+    token_key: Option<String>,
+    /// Whether the server takes the password from the target, so that it can be tried only after the delivery.
+    pub(crate) is_after_delivery: bool,
     pub(crate) authority: Option<Authority>,
 }
 
@@ -46,6 +48,12 @@ impl PartialEq for Login {
     }
 }
 
+/// The host of the server that takes its password from the target of `object`, which has these `values`.
+pub fn awaited_server(object: &ExternalSecret, values: &SecretMap) -> Option<String> {
+    let setting = Setting::of(object).ok()?.filter(|it| it.is_after_delivery)?;
+    Some(setting.server(values).ok()?.0.host())
+}
+
 impl Setting {
     /// Parses the annotation of `object`. Returns `Ok(None)` if it has none.
     pub(crate) fn of(object: &ExternalSecret) -> Result<Option<Self>, String> {
@@ -56,14 +64,16 @@ impl Setting {
         Self::parse(text).map(Some).map_err(|why| format!("the annotation {CHECK} is invalid: {why}"))
     }
 
-    /// Parses `[URL] NAME=VALUE...`. No error quotes `text`, which may have a password by mistake.
+    /// Parses `[URL] [after-delivery] NAME=VALUE...`. No error quotes `text`, which may have a password by mistake.
     fn parse(text: &str) -> Result<Self, String> {
         let mut words = text.split_whitespace().peekable();
         let url = words.next_if(|word| word.contains("://"));
+        let (switches, words): (Vec<_>, Vec<_>) = words.partition(|word| *word == "after-delivery");
         let mut options = BTreeMap::new();
         for word in words {
             let option = word.split_once('=').filter(|(_, value)| !value.is_empty());
-            let (name, value) = option.ok_or("write a URL, and then options as NAME=VALUE")?;
+            let (name, value) =
+                option.ok_or("write a URL, and then after-delivery or options as NAME=VALUE")?;
             if options.insert(name, value.to_owned()).is_some() {
                 return Err("an option is repeated".to_owned());
             }
@@ -78,19 +88,38 @@ impl Setting {
             _ => return Err("it needs either a URL or url-key".to_owned()),
         };
 
-        let [username_key, password_key, token_key] = ["username", "password", "token"]
-            .map(|key| options.remove(format!("{key}-key").as_str()).unwrap_or_else(|| key.to_owned()));
+        let [username_key, password_key, token_key] =
+            ["username", "password", "token"].map(|key| options.remove(format!("{key}-key").as_str()));
         let authority = options.remove("ca-configmap").map(Authority::ConfigMap);
         let authority = authority.or_else(|| options.remove("ca-secret").map(Authority::Secret));
 
         if !options.is_empty() {
             return Err(
-                "the options are url-key, username-key, password-key, token-key, and either ca-configmap \
-                                or ca-secret"
-                    .to_owned(),
+                "the options are after-delivery, url-key, username-key, password-key, token-key, and either ca-configmap or ca-secret".to_owned(),
             );
         }
-        Ok(Self { server, username_key, password_key, token_key, authority })
+        Ok(Self {
+            server,
+            username_key,
+            password_key,
+            token_key,
+            is_after_delivery: !switches.is_empty(),
+            authority,
+        })
+    }
+
+    /// Fails if the template of `spec` gives the key with the URL a constant start that no check supports.
+    pub(crate) fn require_supported_scheme(&self, spec: &Spec) -> Result<(), String> {
+        let Server::Key(key) = &self.server else { return Ok(()) };
+        let template = spec.target.template.as_ref().and_then(|it| it.data.get(key));
+        let Some((scheme, _)) =
+            template.and_then(|it| it.split_once("://")).filter(|(it, _)| !it.contains("{{"))
+        else {
+            return Ok(());
+        };
+        Target::parse(&format!("{scheme}://host"))
+            .map(drop)
+            .map_err(|why| format!("the annotation {CHECK} cannot use the key {key}: {why}"))
     }
 
     /// The server to log in to, and the credential that its URL contains, if any.
@@ -105,12 +134,22 @@ impl Setting {
     /// The login in `values`. A credential in the URL takes precedence over the keys that the annotation names.
     pub(crate) fn login(&self, values: &SecretMap) -> Result<Login, String> {
         let (target, credential) = self.server(values)?;
-        let credential = match credential {
-            Some(credential) => credential,
-            None if target.takes_token() => Credential::new("", value(values, &self.token_key)?.clone()),
-            None => {
-                Credential::new(text(values, &self.username_key)?, value(values, &self.password_key)?.clone())
+        let user = || text(values, self.username_key.as_deref().unwrap_or("username"));
+        let password = || value(values, self.password_key.as_deref().unwrap_or("password")).cloned();
+        // The key `username` belongs to the key `password`, and to no other.
+        let has_user =
+            self.username_key.is_some() || self.password_key.is_none() && values.contains_key("username");
+        let names_login = self.username_key.is_some() || self.password_key.is_some();
+        let has_only_login = !values.contains_key("token") && values.contains_key("password");
+        let is_basic = self.token_key.is_none() && (names_login || has_only_login);
+
+        let credential = match (credential, target.authentication()) {
+            (Some(credential), _) => credential,
+            (None, Authentication::Http) if !is_basic => {
+                Credential::new("", value(values, self.token_key.as_deref().unwrap_or("token"))?.clone())
             }
+            (None, Authentication::OptionalUser) if !has_user => Credential::new("", password()?),
+            (None, _) => Credential::new(user()?, password()?),
         };
         Ok(Login { target, credential })
     }

@@ -442,6 +442,8 @@ pub struct ValueSearch {
     issued: Vec<SecretMap>,
     /// The secrets, such as revoked passwords, whose presence keeps a text from counting as an old value.
     ignored: Vec<SecretBytes>,
+    /// Current values that count as old, because they are about to end.
+    ending: Vec<SecretBytes>,
     seen: Mutex<BTreeMap<ObjectKey, Seen>>,
     /// The names of keys that contain a value.
     names: Arc<Mutex<BTreeSet<String>>>,
@@ -500,6 +502,12 @@ impl ValueSearch {
     #[must_use]
     pub fn ignoring(self, secrets: Vec<SecretBytes>) -> Self {
         Self { ignored: secrets, ..self }
+    }
+
+    /// Takes only these current `secrets` for old ones, to find who would keep them after a change.
+    #[must_use]
+    pub fn ending(self, secrets: Vec<SecretBytes>) -> Self {
+        Self { ending: secrets, ..self }
     }
 
     /// The issued values that `subject` no longer has. A template can have put an unchanged one under any key.
@@ -652,8 +660,10 @@ impl ValueSearch {
         });
         let ignored = Vec::from_iter(self.ignored.iter().cloned().map(Needle));
         let old = old.filter(|(_, value)| !ignored.iter().any(|it| it.is_in(&Views::new(value.0.expose()))));
-        let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
+        let old =
+            old.filter(|_| self.ending.is_empty()).map(|(key, value)| (Some(key.clone()), value.clone()));
         let given = self.given.iter().flat_map(|it| it.value.0.clone()).chain(fields);
+        let given = given.chain(self.ending.iter().filter_map(Needle::distinctive));
         needles.old = old.chain(given.map(|form| (None, form))).collect();
         needles.last.clone_from(last);
         needles.moves.clone_from(moves);

@@ -1,0 +1,110 @@
+//! The generator that a proposal has, and the login check of a server that reads the Secret. Pure.
+
+use coffer_model::eso::generator::OWN_GROUP;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value as Json, json};
+
+use crate::access_key::AccessKey;
+use crate::application::Application;
+use crate::choices::TlsMode;
+use crate::engine::Engine;
+use crate::login::Login;
+use crate::method::Method;
+
+pub(super) const DATABASE_LOGIN: &str = "DatabaseLogin";
+pub(super) const ACCESS_KEY: &str = "AccessKey";
+
+/// A generator's manifest without its metadata.
+fn manifest(group: &str, kind: &str, spec: &Json) -> Json {
+    json!({"apiVersion": format!("{group}/v1alpha1"), "kind": kind, "spec": spec})
+}
+
+/// A password that needs no escaping in any connection string, configuration file or command line.
+pub(super) fn password() -> Json {
+    manifest(
+        "generators.external-secrets.io",
+        "Password",
+        &json!({"length": 32, "symbols": 0, "allowRepeat": true}),
+    )
+}
+
+pub(super) fn access_key(key: &AccessKey, admin_secret: &str) -> Json {
+    let selector = |key| json!({"name": admin_secret, "key": key});
+    let login =
+        json!({"accessKeyIDSecretRef": selector("id"), "secretAccessKeySecretRef": selector("secret")});
+    let mut spec = json!({"user": key.user, "retireOriginal": true, "auth": {"secretRef": login}});
+    for (field, value) in [("region", &key.region), ("endpoint", &key.endpoint)] {
+        if let Some(value) = value {
+            spec[field] = value.as_str().into();
+        }
+    }
+    manifest(OWN_GROUP, ACCESS_KEY, &spec)
+}
+
+/// A DatabaseLogin with this `adminSecretRef`.
+pub(super) fn database_login(
+    application: &Application,
+    login: &Login,
+    method: Method,
+    administrator: &Json,
+) -> Json {
+    let mode = login.tls.unwrap_or(TlsMode::VerifyFull);
+    let mut spec = json!({
+        "engine": login.engine,
+        "host": login.host,
+        "port": login.port,
+        "database": login.database,
+        "adminSecretRef": administrator,
+        "tls": {"mode": mode},
+    });
+    spec[if method == Method::Role { "role" } else { "user" }] = login.user.as_str().into();
+    if let Some((kind, name)) = authority(application, mode) {
+        spec["tls"]["caProvider"] = json!({"type": kind, "name": name, "key": "ca.crt"});
+    }
+    manifest(OWN_GROUP, DATABASE_LOGIN, &spec)
+}
+
+/// The kind and the name of the object with the server's CA, if `mode` needs another one than the public roots.
+pub(super) fn authority(application: &Application, mode: TlsMode) -> Option<(&'static str, String)> {
+    match (mode, application.owner.cluster()) {
+        (TlsMode::VerifyFull | TlsMode::VerifyCa, Some(cluster)) => {
+            Some(("Secret", cluster.authority.clone()))
+        }
+        (TlsMode::VerifyCa, None) => Some(("ConfigMap", format!("{}-ca", application.name()))),
+        _ => None,
+    }
+}
+
+/// The value of `coffer.dev/check-login` for a server that takes its password from `password_key`.
+pub(super) fn check_after_delivery(
+    application: &Application,
+    login: &Login,
+    password_key: &str,
+    user_key: Option<&str>,
+) -> String {
+    let Login { host, port, .. } = login;
+    let mode = login.tls.unwrap_or(if login.engine == Engine::Redis {
+        TlsMode::Disable
+    } else {
+        TlsMode::VerifyFull
+    });
+    let url = match (login.engine, mode) {
+        (Engine::Redis, TlsMode::Disable) => format!("redis://{host}:{port}"),
+        (Engine::Redis, TlsMode::Require) => format!("rediss://{host}:{port}?ssl_cert_reqs=none"),
+        (Engine::Redis, _) => format!("rediss://{host}:{port}"),
+        _ => {
+            let database = utf8_percent_encode(&login.database, NON_ALPHANUMERIC);
+            format!(
+                "postgresql://{host}:{port}/{database}?sslmode={}",
+                json!(mode).as_str().unwrap_or_default()
+            )
+        }
+    };
+
+    let mut words = vec![url, "after-delivery".to_owned(), format!("password-key={password_key}")];
+    words.extend(user_key.map(|key| format!("username-key={key}")));
+    words.extend(
+        authority(application, mode).map(|(kind, name)| format!("ca-{}={name}", kind.to_lowercase())),
+    );
+    words.join(" ")
+}

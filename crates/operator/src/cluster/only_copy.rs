@@ -1,6 +1,11 @@
 //! Whether removing a child would destroy a generated value that nothing was going to replace. Pure.
 //!
 //! A namespace can leave a selector by accident, and a deleted Secret leaves no copy.
+//!
+//! A child has the only copy if it is an `Owner` or a PushSecret with `Delete`, and no interval replaces its generated
+//! values. An interval of 720h or more counts as none for a password, unless a renamed child with the same target, or
+//! another parent's child, takes that password over. An ExternalSecret with an invalid spec counts as having the only
+//! copy.
 
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 

@@ -2,6 +2,8 @@
 //!
 //! Each reconcile visits all namespaces. With a pause in proportion to their number, an event in each of them causes
 //! as many reconciles in a large cluster as in a small one.
+//!
+//! A change in a child or a namespace waits for at most 2 seconds per 1,000 namespaces.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Decides which children a parent may delete. No I/O.
+//!
+//! A new selector term that matches no namespace may be a typo, and holds the deletion of children. A term is one label
+//! selector, one value of an `In` list, one name in `namespaces`, or the absence of all three. It is new until the
+//! parent has applied it. An established term may match nothing, so that the last namespace can still lose its label.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

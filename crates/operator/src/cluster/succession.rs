@@ -2,6 +2,12 @@
 //!
 //! A parent that waits for a child is its second owner, which keeps the garbage collector away. That takes a
 //! reconcile, so a deleted parent also searches for successors while its finalizer holds it.
+//!
+//! If the old parent is deleted before the new one owns a child, that child may be deleted and created again. Its
+//! generated and pushed values stay if the new parent exists when the operator sees that deletion.
+//!
+//! A new parent that selects no namespace, as after a typo, still gets the children that have the same spec or the only
+//! copy of a value, and does not delete them.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,31 @@
 //! The values that a write or a deletion takes out of a target: whether their loss holds the refresh, and whether
 //! they need a backup. Pure.
+//!
+//! A Secret is copied before a sync drops, replaces or deletes one of these:
+//!
+//! - a value that the ExternalSecret did not write, according to `managedFields`, or without those, to the hash
+//!   annotation;
+//! - a generated password;
+//! - the value of a key that is removed or emptied, unless it is a token or moves to another key;
+//! - a value that was read under `CreatedOnce` or an interval of 0;
+//! - a value that changes when an optional entry has become absent;
+//! - a value that `coffer.dev/adopt` gives up.
+//!
+//! After an edit, a missing or empty source may be a typo, and blocks a refresh that would drop, empty or shorten a
+//! value:
+//!
+//! - With a template or `dataFrom`, the source could feed any key, so every key is protected. In a generic target, only
+//!   the keys under `data` are.
+//! - A key of `template.data` may still become shorter if its template names each value directly, as `.port` does,
+//!   because a missing value would make that template fail.
+//! - If the missing source only overrides another source, the other's value is delivered, as in ESO.
+//! - A generator that returns nothing always counts as missing after an edit, because an edit of the generator does not
+//!   show in the ExternalSecret.
+//!
+//! A rival is another writer that would put its value back. When an `Owner` or `Orphan` takes over a Secret, that is a
+//! Helm release, another controller, or another `Owner` or `Orphan` that manages it. Under any policy, an
+//! ExternalSecret with generated values is a rival for the keys that it has written. Helm does not count under
+//! `helm.sh/resource-policy: keep`, because its annotation then stays after the chart has dropped the Secret.
 
 use std::collections::{BTreeSet, HashSet};
 

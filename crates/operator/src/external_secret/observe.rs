@@ -1,4 +1,11 @@
 //! Reads what the cluster has for one ExternalSecret. The controller and `operator plan` share this, and it writes nothing.
+//!
+//! Including its writes, a reconcile costs these API requests:
+//!
+//! - A first sync makes three and records one event. `deletionPolicy: Delete` can add a request.
+//! - A refresh that finds no change makes one, plus one for each `templateFrom` source.
+//! - Generated values add two reads to each reconcile, and two writes of the record to each change. Retiring a token
+//!   lists the namespace's PushSecrets.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! The owner references of a target outside a refresh: after a change of the policy, and when the ExternalSecret is deleted.
+//!
+//! During a hand-over, a new ExternalSecret waits about a minute for the garbage collector before it reports a conflict
+//! with a deleted one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Builds the wanted Secret from the existing one and the rendered content, and detects drift. Pure.
+//!
+//! `Merge` and `CreateOrMerge` do not copy a label or annotation that another tool has set on the Secret. They remove a
+//! key, a label or an annotation that they have stopped writing, unless an applied manifest declares it with the same
+//! value. They add no label of the ExternalSecret to a Secret that has a last-applied configuration of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
 //! Which changes in the cluster queue which ExternalSecrets.
+//!
+//! An edit of a `templateFrom` source refreshes a periodic ExternalSecret at once, unless it has generators or sync
+//! windows, or the operator itself writes that source.
 
 use std::sync::Arc;
 

@@ -1,6 +1,14 @@
 //! What becomes of generated values when their ExternalSecret is deleted. Pure.
 //!
 //! A deletion can be half of an update, so the record keeps its passwords for seven days. Tokens are issued again.
+//!
+//! The operator's finalizer adds [`Deletion`] to the record. If somebody removes that finalizer first, a later
+//! ExternalSecret gets a new password and a copy, provided that a running operator has seen the record without its
+//! ExternalSecret and its target. Otherwise the record looks restored, and the old password is used.
+//!
+//! An ExternalSecret that already has a password keeps it when its `target.name` changes to the target of a deleted
+//! one. One that is created before Kubernetes has collected its predecessor's Secret takes that Secret over, with its
+//! password.
 
 use coffer_resolver::bookkeeping;
 use coffer_resolver::spec::ExternalSecret;

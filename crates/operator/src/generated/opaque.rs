@@ -1,4 +1,9 @@
 //! Generated values that are known only in their rendered form. Their keys are kept as they are, and the others are rendered.
+//!
+//! A value can be imported if the provenance annotation has its position, or if a key holds it unchanged between
+//! constant strings. Such a key may also contain values from `spec.data`, as a URL with a user name does. Its template
+//! must then have no condition, and there must be only one way to split the key into those values. Any other value is
+//! opaque.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,9 @@
 //! The annotation in which a target describes its last write. Pure.
 //!
 //! It is written in the same request as the data, so it travels with every backup. Trace and the import read it.
+//!
+//! In `coffer.dev/provenance-HASH`, `HASH` stands for the name of the ExternalSecret. The annotation has the time and
+//! version of the refresh, the written keys, the position of each generated value, and SHA3 hashes.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
 //! The Secret `NAME.generated`, which has a section for each writer.
+//!
+//! Its key `v1.json` has the sections, each with the `current` generation and, during a write, the `pending` one. A
+//! generation has the output of each generator in base64, the results of random template calls, its interval, the
+//! requests that it has served, and hashes of the rendered keys. A record that nothing needs and that has no password
+//! is deleted at once.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Copies of displaced values. `NAME.replaced` has a Secret's data from before the last write that displaced one, and
 //! `NAME.replaced.1` and so on are earlier copies. `retention` says which of them stay.
+//!
+//! A copy has the label `coffer.dev/internal` and no owner. A later copy moves the earlier one to the first free name
+//! from `NAME.replaced.1` on, so the names are in no order.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

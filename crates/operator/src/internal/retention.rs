@@ -8,6 +8,10 @@
 //!
 //! It then lasts seven more days, with two exceptions that bound the number of copies: a renewed password goes as soon
 //! as four later ones exist, and any other copy as soon as 24 do. The two kinds do not push each other out.
+//!
+//! A target counts as existing while an ExternalSecret names it. An ExternalSecret that is created again has a first
+//! value of its own, which stays alongside the very first. The containers are those of the target's own pods, and are
+//! checked daily. While the operator cannot list pods and Leases, the latest 24 copies stay.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,6 +1,18 @@
 //! Which ExternalSecrets read a secret that changed, and which of them may refresh. Pure.
 //!
 //! Where an event and a store cannot be compared, they match: a needless refresh costs one read.
+//!
+//! An AWS event matches the `aws` stores of its service and region. The store's `prefix` is applied, a key may be a
+//! name or an ARN, and accounts are not compared.
+//!
+//! A Google event matches the `gcpsm` stores of the same `location`. It names its project by number, so projects are
+//! compared only if the store's `projectID` is a number too.
+//!
+//! An Azure event matches the `azurekv` stores whose `vaultUrl` names the vault. A certificate's event also matches the
+//! secret and the key of the same name.
+//!
+//! A `find`'s tags are not compared. Its `path` and `name` are compared for `aws`, `azurekv`, `doppler`, `fake`,
+//! `gcpsm`, `kubernetes`, `onepassword`, `openBao` and `vault`. With other providers, every `find` matches.
 
 use std::sync::Arc;
 

@@ -2,6 +2,12 @@
 //! stores of each PushSecret.
 //!
 //! It reads the cluster and the stores. It changes no object, runs no generator and reports no value.
+//!
+//! A Secret that would get or lose its controller shows `/ownerReferences` as a change. An immutable Secret is
+//! unchanged, and the detail says if it keeps other values.
+//!
+//! A plan of one namespace lists the cluster kinds only if the namespace has a child, and ignores cluster-scoped kinds
+//! that Coffer lacks.
 
 mod credentials;
 mod difference;

@@ -1,4 +1,11 @@
 //! The receipts of a PushSecret, and their form in `status.syncedPushSecrets`. Pure.
+//!
+//! A receipt records a write to an address: its source (`input`), the store's `version` and `identity` of the secret,
+//! and the `generation` of a generated value. It has no value and no digest of one. Receipts are in
+//! `coffer.dev/receipts` in the `metadata` of each entry, so ESO's CRD works unchanged.
+//!
+//! For a day, `coffer.dev/left` keeps the receipts of values that were left in a store, so that trace can report those
+//! copies, and undoing a typo restores the receipts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! An AWS address has an account only if the login assumes a role. A receipt has none if it is older than that rule, or
 //! if the store has used an access key, although it may describe the same secret.
+//!
+//! The account is that of the last role that the login assumes, including the role of a ServiceAccount. An access key
+//! shows none, so its addresses may be those of any account in the region. A receipt stays valid if the store is
+//! unedited or still leads to the same secret.
 
 use std::sync::Arc;
 

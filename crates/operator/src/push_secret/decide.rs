@@ -1,4 +1,8 @@
 //! What to do with each address. Pure: the controller performs the result, and the plan prints it.
+//!
+//! The properties of one remote secret may belong together, so none is written while another is held or lacks its key.
+//! `vault` and `kubernetes` write them in one request. If an ExternalSecret syncs the source Secret from the same
+//! address, an unchanged source does not overwrite an edit in the store, so that the ExternalSecret can read the edit.
 
 use std::collections::{BTreeSet, HashMap};
 

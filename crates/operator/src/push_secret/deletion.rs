@@ -1,5 +1,9 @@
 //! Decides whether a pushed value may be deleted: only if a receipt shows it as ours, it is unchanged, and nothing
 //! else needs it. Pure.
+//!
+//! A value is needed if another entry or PushSecret uses its address, or an ExternalSecret needs it for the source
+//! Secret. It also stays if it may be the source itself or the only copy of a value that was written once, or if the
+//! source has only stopped matching the selector.
 
 use super::observed::{Content, Marker, Observed, Occasion, Stored, Unwanted, User, Want};
 use crate::push_record::address::Location;

@@ -1,4 +1,8 @@
 //! Completes the receipts of ESO, of earlier releases and of backups. No generated value changes through an import.
+//!
+//! The random values that a template produced before the import are unknown, so a changed source waits for the next
+//! trigger. Under a periodic `Replace`, any change of the source Secret, even of a label, makes Ready `False`
+//! meanwhile. If ESO wrote the status, or it comes from a backup, nothing reports the change.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
 //! Gathers what `decide` needs. It writes nothing, and runs no generator.
+//!
+//! In a store without versions, and in a property of a Kubernetes Secret, a periodic `Replace` notices someone else's
+//! edit only if the store returns values, the source and the template are unchanged, and the template uses no
+//! `templateFrom`, time or randomness.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,10 @@
 //! Finds the other PushSecrets and the ExternalSecrets that use an address. It writes nothing.
+//!
+//! Anybody can name an address, so a PushSecret of another namespace counts only with a receipt: it has pushed there,
+//! has found its own value, or relies on the one that it found, as under `IfNotExists`. Until its first push has a
+//! result, a deleted PushSecret tries again for at most five minutes, but the removal of an entry does not wait. While
+//! it works on the address, a push or a deletion of another namespace waits for at most a minute. If it is held because
+//! it has a different value, it does not stop the deletion, and pushes its own value afterwards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -48,7 +48,9 @@ def install_crd() -> None:
     with CRD_LOCK:
         if not get(f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/clusters.{GROUP}"):
             kubectl("create", "-f-", given=crd | {"spec": spec | {"versions": versions}})
-        until("the CRD", lambda: get(f"/apis/{GROUP}/v1/clusters"))
+        kubectl("wait", "--for=condition=Established", f"crd/clusters.{GROUP}")
+        # kubectl retries while the server fills its cache.
+        kubectl("get", f"clusters.{GROUP}")
 
 
 class StandIn:

@@ -62,6 +62,11 @@ def apply(case: Case, manifests: str) -> None:
     )
 
 
+def account(case: Case, name: str) -> str:
+    """A user's name. `Case.history` expects every user that starts with the case's prefix to be one of OpenBao's."""
+    return f"of_{case.prefix}{name}"
+
+
 def example(case: Case, heading: str) -> str:
     """The manifests under a heading of the page, for the case's own server, names and namespace."""
     text: str = re.findall(rf"^#+ {heading}\n.*?```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL | re.MULTILINE)[0]
@@ -71,8 +76,8 @@ def example(case: Case, heading: str) -> str:
     )
     return (
         text.replace(".shop.", f".{case.name}.")
-        .replace("shop", case.prefix + "app")
-        .replace("user: coffer", f"user: {case.prefix}admin")
+        .replace("shop", account(case, "app"))
+        .replace("user: coffer", f"user: {account(case, 'admin')}")
     )
 
 
@@ -160,6 +165,12 @@ def race(case: Case, secret: str, pod: dict[str, Any], change: Callable[[], obje
     case.check(f"{ours} failed logins are within that of kubectl's {theirs}", ours <= theirs + 2 * ROUNDS, True)
     case.kubectl("delete", "deployment", *SIDES["kubectl"])
 
+    texts = [case.kubectl("get", "events,externalsecrets,rotations", "-ojson"), case.metrics()]
+    texts += [(case.directory / it).read_text() for it in ("operator.log", "commands.log")]
+    case.check(
+        "a password is shown", any(it["password"] in "".join(texts) for it in (earlier, values(case, secret))), False
+    )
+
 
 def request(case: Case, name: str) -> Callable[[], object]:
     return lambda: case.stack.enter_context(
@@ -185,7 +196,9 @@ def accepts(login: dict[str, str]) -> bool:
 
 def add_accounts(case: Case) -> dict[str, str]:
     """Creates the application's user and Coffer's administrator, and returns the former's login."""
-    app, admin = ({"username": case.prefix + it, "password": f"Made-up-{it}-of-{case.name}"} for it in ("app", "admin"))
+    app, admin = (
+        {"username": account(case, it), "password": f"Made-up-{it}-of-{case.name}"} for it in ("app", "admin")
+    )
     case.postgres.query(f"""CREATE ROLE {app["username"]} LOGIN PASSWORD '{app["password"]}';
         CREATE ROLE {admin["username"]} LOGIN CREATEROLE PASSWORD '{admin["password"]}' IN ROLE pg_signal_backend;
         GRANT {app["username"]} TO {admin["username"]} WITH ADMIN OPTION""")
@@ -211,7 +224,7 @@ def two_logins(case: Case) -> None:
 
     case.run("--wait")
     case.check(
-        "the user and the failed logins", (case.current(), case.results().count("failed")), (case.prefix + "app_b", 0)
+        "the user and the failed logins", (case.current(), case.results().count("failed")), (account(case, "app_b"), 0)
     )
 
 

@@ -157,7 +157,8 @@ def rotations_agree(stage: Stage, stack: ExitStack, users: list[User]) -> None:
     administrator, tenant = users
     roles.wait_for("the end of the Lease", lambda: NO_OPERATOR in run(stage, administrator, "rotate --status")[1])
     assert not scrape(port)
-    unknown = [it._replace(state="unknown", code=4, label="unknown") for it in ROTATIONS if it.state == "ready"]
+    ready = [it for it in ROTATIONS if it.state == "ready"]
+    unknown = [it._replace(state="unknown", code=4, label="unknown", text="no running operator") for it in ready]
     check_rotations(stage, administrator, unknown, NO_OPERATOR)
     check_rotations(stage, tenant, ROTATIONS[:1], CANNOT_TELL)
     stage.shot("states-stopped")
@@ -173,11 +174,21 @@ def check_rotations(stage: Stage, user: User, rows: list[Rotation], warning: str
         assert [it for it in [CANNOT_TELL, NO_OPERATOR] if it in output] == [warning] * bool(warning), output
         expect(page.locator("#operator")).to_contain_text([warning] * bool(warning))
 
+    def await_note(row: Rotation) -> None:
+        """A stalled rotation repeats its steps, and the progress of one can replace the cause for a moment."""
+        start = f"{NAMESPACE}/{row.situation.__name__}:"
+
+        def has_note(output: str) -> bool:
+            return row.text in " ".join(it for it in output.splitlines() if it.startswith(start))
+
+        if not has_note(table):
+            roles.wait_for(f"the note of {row}", lambda: has_note(run(stage, user, "rotate --status")[1]))
+
     page.goto(user.console.link().replace("#/", "#/rotations"))
     for row in rows:
         name = row.situation.__name__
-        notes = " ".join(it for it in table.splitlines() if it.startswith(f"{NAMESPACE}/{name}:"))
-        assert states[name] == row.state and row.text in notes, (row, table)
+        assert states[name] == row.state, (row, table)
+        await_note(row)
         code, output = run(stage, user, f"rotate es/{name} --status")
         assert code == row.code, (row, code, output)
         shown = page.locator(f'.credential[data-key="{NAMESPACE}/{name}"]')

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use coffer_inventory::verdict::Verdict;
 use coffer_keys::Health;
-use coffer_keys::rotation::report::Verdict as KeysVerdict;
+use coffer_keys::rotation::report::{Activity, Verdict as KeysVerdict};
 use coffer_trace::{Listing, Trace};
 use serde::Serialize;
 
@@ -92,7 +92,10 @@ impl Assessment {
             Health::Failed => Tone::Stale.badge("has a problem"),
             Health::Unknown => Tone::Unknown.badge("unknown"),
             Health::Pending => Tone::InProgress.badge("pending"),
-            Health::Healthy if verdict.rotating => Tone::InProgress.badge("in progress"),
+            Health::Healthy if verdict.activity == Activity::Rotating => {
+                Tone::InProgress.badge("in progress")
+            }
+            Health::Healthy if verdict.activity == Activity::Paused => Tone::Warning.badge("paused"),
             Health::Healthy if verdict.warnings.is_empty() => Tone::Current.badge("healthy"),
             Health::Healthy => Tone::Warning.badge("has a warning"),
         };
@@ -161,4 +164,26 @@ pub struct Session {
     pub store_flags: String,
     /// The seconds for which a comparison with an external store is reused; `None` if no store is read.
     pub source_seconds: Option<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_healthy_keys_at_rest_are_green() {
+        for (health, activity, tone) in [
+            (Health::Healthy, Activity::Resting, Tone::Current),
+            (Health::Healthy, Activity::Rotating, Tone::InProgress),
+            (Health::Healthy, Activity::Paused, Tone::Warning),
+            (Health::Failed, Activity::Paused, Tone::Stale),
+        ] {
+            let verdict = KeysVerdict { health, activity, warnings: Vec::new() };
+            assert_eq!(
+                Assessment::of_keys(serde_json::Value::Null, verdict).badge.tone,
+                tone,
+                "{activity:?}"
+            );
+        }
+    }
 }

@@ -123,17 +123,30 @@ pub struct Report {
 pub struct Verdict {
     /// The worst of the conditions, the phase and the age of the status.
     pub health: Health,
-    /// Whether the keys are healthy, and the manager is on its way to another write key.
-    pub rotating: bool,
+    /// What the manager does, according to its last report.
+    pub activity: Activity,
     /// What a person should know besides the conditions.
     pub warnings: Vec<String>,
+}
+
+/// What the key manager does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Activity {
+    /// It has no work, or cannot do any.
+    Resting,
+    /// It is on its way to another write key.
+    Rotating,
+    /// A person has stopped it.
+    Paused,
 }
 
 impl Verdict {
     /// Whether an audit has found only values that the rotation is about to rewrite.
     pub fn explains(&self, audit: &audit::Report) -> bool {
         let is_readable = |finding: &audit::Finding| finding.problem == audit::Problem::Plaintext;
-        self.rotating && !audit.clean && audit.findings.iter().all(is_readable)
+        (self.health, self.activity) == (Health::Healthy, Activity::Rotating)
+            && !audit.clean
+            && audit.findings.iter().all(is_readable)
     }
 }
 
@@ -379,7 +392,11 @@ impl Report {
             Phase::Pending => Health::Pending,
             _ => Health::Healthy,
         };
-        let is_at_rest = matches!(self.phase, Phase::Idle | Phase::Paused | Phase::Blocked);
+        let activity = match self.phase {
+            Phase::Idle | Phase::Blocked => Activity::Resting,
+            Phase::Paused => Activity::Paused,
+            _ => Activity::Rotating,
+        };
 
         let mut warnings = self.warnings.clone();
         if !self.is_current(now) {
@@ -387,7 +404,7 @@ impl Report {
                 "no manager has reported in the last 5 minutes; start one with: coffer keys run".to_owned(),
             );
         }
-        Verdict { health, rotating: health == Health::Healthy && !is_at_rest, warnings }
+        Verdict { health, activity, warnings }
     }
 
     /// Previews the next rotation, or a rollback to a revision.

@@ -2,6 +2,7 @@
 
 use coffer_inventory::external::External;
 use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation::PAUSED;
 use coffer_runtime::api::ObjectKey;
 
 use crate::output::waiver::Waiver;
@@ -17,6 +18,8 @@ pub(super) enum Remedy<'a> {
     DescribeCustomResource(&'a str),
     DescribePod(&'a str),
     Refresh(&'a External),
+    /// End the pause of an ExternalSecret, during which it ignores a request to refresh.
+    Resume(&'a ObjectRef),
     Audit,
     Rewrite,
     Restart {
@@ -45,6 +48,7 @@ impl Remedy<'_> {
             Self::ContinueChange { .. } => "next",
             Self::Describe(_) | Self::DescribeCustomResource(_) | Self::DescribePod(_) | Self::Audit => "see",
             Self::Refresh(external) => external.refresh_action(),
+            Self::Resume(_) => "it is paused; to resume it",
             Self::Rewrite => "rewrite it",
             Self::Restart { .. } => "restart it",
             Self::RemoveRecord { .. } => "to remove it",
@@ -66,6 +70,9 @@ impl Remedy<'_> {
             Self::Refresh(external) => {
                 let annotate = line("kubectl annotate externalsecret", &[&external.object.name]);
                 format!("{annotate} force-sync=$(date +%s) --overwrite")
+            }
+            Self::Resume(external) => {
+                line("kubectl annotate externalsecret", &[&external.name, &format!("{PAUSED}-")])
             }
             Self::Audit => format!("coffer audit --api-server{}", options.quoted_connection_flags()),
             Self::Rewrite => {

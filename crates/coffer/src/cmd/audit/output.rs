@@ -13,7 +13,7 @@ use crate::flags::storage::StoreFlags;
 pub(crate) const SHOWN: usize = 50;
 
 /// The last line for a database of etcd whose integrity is unknown.
-pub(super) const NO_HASH: &str = "The file ends without a SHA-256, so none was checked. A member's own database has none; \
+pub(crate) const NO_HASH: &str = "The file ends without a SHA-256, so none was checked. A member's own database has none; \
     if this is a snapshot, it was cut, and etcd does not restore it.\n";
 
 /// Formats the report: a table of the stored copies, the problems, and the verdict with the next step.

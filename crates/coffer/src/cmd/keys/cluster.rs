@@ -60,7 +60,7 @@ impl<'a> Cluster<'a> {
             let unreachable = Failure::unreachable(format!("{}: {error}", self.server.url));
             match &error {
                 Error::NotConfigured => Failure::problem(&error).next(
-                    "set it up with: coffer keys init; on coffer up, just run: coffer keys rotate --wait",
+                    "set it up with: coffer keys init; on coffer up with --escrow-recipient, run: coffer keys rotate --wait",
                 ),
                 Error::Api(cause) if matches!(cause.code, 0 | 429 | 500..) => unreachable.next(CHECK_SERVER),
                 Error::Api(cause) if cause.code == 401 => unreachable.next(CHECK_CREDENTIALS),

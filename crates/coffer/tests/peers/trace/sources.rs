@@ -122,6 +122,9 @@ pub(super) fn a_stopped_operator_and_other_owners_are_reported(ns: &Namespace<'_
 
     fake(ns, NEW);
     ns.expect("trace generated", 1, &["to refresh now, which also replaces its generated values: kubectl"]);
+    ns.kubectl("annotate es/generated coffer.dev/paused=true");
+    ns.expect("trace generated", 1, &["it is paused; to resume it: kubectl", "generated coffer.dev/paused-"]);
+    ns.kubectl("annotate es/generated coffer.dev/paused-");
     ns.status("es/generated", json!({"refreshTime": "2020-01-01T00:00:00Z"}));
     ns.expect("trace generated", 1, &["ExternalSecret/generated is overdue"]);
     assert_eq!(rows(&ns.json("trace --all", 1)["secrets"], &["sync"]), ["edited", "overdue", "synced"]);

@@ -162,7 +162,11 @@ impl Members {
         }
         absent.extend(self.missing.iter().map(String::as_str));
         if !absent.is_empty() {
-            return unknown("AgentMissing", format!("no agent reports for {}", absent.join(", ")));
+            let message = format!(
+                "no agent reports for {}; if that is gone for good, name the others with: coffer keys init --nodes NAME,…",
+                absent.join(", ")
+            );
+            return unknown("AgentMissing", message);
         }
         if self.reports.is_empty() {
             return unknown("AgentMissing", "no agent has reported".to_owned());

@@ -38,7 +38,8 @@ impl<'a> Judge<'a> {
         let mut add = |severity, cause, remedy| {
             found.add(severity, Cause::Sync(&external.object, cause)).remedy = remedy
         };
-        let refresh = Some(Remedy::Refresh(external));
+        let refresh =
+            Some(if source.paused { Remedy::Resume(&external.object) } else { Remedy::Refresh(external) });
         match source.verdict {
             Verdict::Stale if exists && !external.can_be_forced() => {
                 add(Problem, SyncCause::NeverRefreshes { was_edited: source.edited, evidence }, None);

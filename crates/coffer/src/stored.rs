@@ -25,6 +25,10 @@ use crate::print::say;
 /// How long a server gets to reload an encryption file that has just changed.
 const RELOAD_WAIT: Duration = Duration::from_secs(2);
 
+/// The note on a database of etcd whose integrity is unknown.
+pub(crate) const NO_HASH: &str = "The file ends without a SHA-256, so none was checked. A member's own database has none; \
+    if this is a snapshot, it was cut, and etcd does not restore it.\n";
+
 /// The source from which a command reads stored data.
 pub(crate) enum Location {
     /// A running etcd.

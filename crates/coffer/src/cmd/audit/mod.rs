@@ -48,7 +48,7 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
 
     let text = match global.output {
         Output::Table => {
-            let note = if outcome.lacks_hash { output::NO_HASH } else { "" };
+            let note = if outcome.lacks_hash { stored::NO_HASH } else { "" };
             output::render(report, outcome.configuration(), &flags.store, print::paint(global.color)) + note
         }
         Output::Json | Output::Yaml => print::document(&outcome.document(), global.output)?,

@@ -12,10 +12,6 @@ use crate::flags::storage::StoreFlags;
 /// How many findings are shown; `-o json` has them all.
 pub(crate) const SHOWN: usize = 50;
 
-/// The last line for a database of etcd whose integrity is unknown.
-pub(crate) const NO_HASH: &str = "The file ends without a SHA-256, so none was checked. A member's own database has none; \
-    if this is a snapshot, it was cut, and etcd does not restore it.\n";
-
 /// Formats the report: a table of the stored copies, the problems, and the verdict with the next step.
 ///
 /// `configuration` is the result of checking the server's configuration file, or `None` if that found nothing.

@@ -11,7 +11,6 @@ use coffer_types::terminal::escaped;
 
 use super::flags::rotation::Recover;
 use super::key_files::{KeyFiles, identities, is_stdout, no_escrow, other_prefix, require_new};
-use crate::cmd::audit::output::NO_HASH;
 use crate::exit::{Exit, Failure};
 use crate::flags::Global;
 use crate::print::progress::Progress;
@@ -44,7 +43,7 @@ pub(crate) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
 
     let backup = stored::backup(&flags.snapshot)?;
     if backup.lacks_hash() {
-        say(&format!("coffer: warning: {}", NO_HASH.trim_end()));
+        say(&format!("coffer: warning: {}", stored::NO_HASH.trim_end()));
     }
     // With `--identity`, add the keys from the escrow, their encrypted copy inside the backup.
     if !flags.identity.is_empty() {

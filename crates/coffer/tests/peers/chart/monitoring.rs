@@ -83,10 +83,16 @@ fn registered() -> BTreeMap<String, BTreeSet<String>> {
 fn every_metric_and_label_of_the_alerts_and_the_dashboard_exists() {
     let mut registered = registered();
     registered.insert("up".to_owned(), BTreeSet::new());
-    let noise = Regex::new(r#""[^"]*"|\[\w+\]|\w+\(|\w+ by |\bor |\band on \(.*?\)"#).expect("a pattern");
+    let noise = Regex::new(r#"ALERTS\{.*?\}|"[^"]*"|\[\w+\]|\w+\(|\w+ by |\bor |\band on \(.*?\)"#)
+        .expect("a pattern");
     let expressions = expressions();
     assert!(30 < expressions.len());
     for (expression, shown) in &expressions {
+        // The metric after `unless on ()` shares no label with the others.
+        let whole: &str = expression;
+        let (expression, exception) = whole.split_once(" unless on () ").unwrap_or((whole, "up"));
+        assert!(registered.contains_key(exception.split('{').next().unwrap_or_default()), "{whole}");
+
         // What remains are the names of metrics and labels.
         let names = noise.replace_all(expression, " ");
         let mut names = captures(r"\b([a-z_]\w*)", &names);

@@ -156,8 +156,13 @@ impl Controller {
         let Some(mut target) = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await? else {
             return Ok(None);
         };
+        let has_login = setting.login(&target.data).is_ok();
         let own = managed::own_keys(object, spec, &target);
-        target.data.retain(|key, _| own.contains(key));
+        // A write takes no ownership of a key that has its value already, as a constant user name does.
+        let template = spec.target.template.as_deref();
+        target
+            .data
+            .retain(|key, _| own.contains(key) || template.is_some_and(|it| it.data.contains_key(key)));
         // The rotation itself tries the values that their server has yet to accept.
         let is_pending = is_annotated(object) && Checked::of(&target.metadata) == Some(Checked::Pending);
         if is_pending || target.data.is_empty() || !object.is_bound() {
@@ -165,6 +170,8 @@ impl Controller {
         }
         let login = match setting.login(&target.data) {
             Ok(login) => login,
+            // Another writer's keys are no mistake, and are not sent anywhere.
+            Err(_) if has_login => return Ok(None),
             Err(why) => return Ok(Some(Err(why))),
         };
         let digest = hash::digest(&(&login.credential.username, login.credential.password.expose()));

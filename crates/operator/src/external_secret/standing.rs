@@ -63,6 +63,8 @@ pub(super) struct CredentialStatus {
     pub(super) has_leaked_values: bool,
     /// The mistake in the annotations that forbids a refresh, if there is one.
     pub(super) invalid: Option<String>,
+    /// When the operator began to read all this.
+    observed: Option<Timestamp>,
 }
 
 impl CredentialStatus {
@@ -125,7 +127,9 @@ impl CredentialStatus {
     /// step.
     pub(super) fn next_look(&self, now: Timestamp) -> Option<Duration> {
         let times = self.due.values().copied().chain(self.expires).chain(self.deadlines.iter().copied());
-        let next = times.filter(|time| now < *time).min().map(|time| schedule::span(now, time));
+        // A time that has passed during this reconcile has not been acted on.
+        let since = self.observed.map_or(now, |it| it.min(now));
+        let next = times.filter(|time| since < *time).min().map(|time| schedule::span(now, time));
         let retry = self.is_blocked.then_some(BLOCKED_RETRY);
         next.into_iter().chain(retry).min()
     }
@@ -152,8 +156,12 @@ impl Controller {
         let is_unrevoked = |name: &String| states.get(&ObjectKey::new(&object.key.namespace, name)).is_some();
         let is_emergency = policy.leaked.iter().any(is_unrevoked);
         let invalid = first_mistake(object, spec, is_emergency);
-        let mut credential_status =
-            CredentialStatus { reach: policy.reach, invalid, ..CredentialStatus::default() };
+        let mut credential_status = CredentialStatus {
+            reach: policy.reach,
+            invalid,
+            observed: Some(self.shared.clock.now()),
+            ..CredentialStatus::default()
+        };
 
         // Return if the caches show nothing to track, so that an ordinary ExternalSecret costs no request. The Rotation
         // object is then empty or absent. The memory covers credentials that the cache does not show.
@@ -342,5 +350,23 @@ pub(super) fn trigger(why: Why, replaced: Option<generated::Trigger>, has_moved:
         (None, Why::Expiring) if has_moved => Trigger::Request,
         (None, Why::Expiring) => Trigger::Expiry,
         (None, Why::Due | Why::Rejected) => Trigger::Source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_that_passes_during_a_reconcile_causes_another() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        for (deadline, expected) in [(5, None), (11, Some(0)), (15, Some(3))] {
+            let status = CredentialStatus {
+                observed: Some(at(10)),
+                deadlines: vec![at(deadline)],
+                ..CredentialStatus::default()
+            };
+            assert_eq!(status.next_look(at(12)), expected.map(Duration::from_secs));
+        }
     }
 }

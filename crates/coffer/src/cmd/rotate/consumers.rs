@@ -25,6 +25,9 @@ pub(crate) struct Consumers {
     /// Why either list may be incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     consumers_not_checked: Option<String>,
+    /// Whether the new password replaces the only one of its account.
+    #[serde(skip)]
+    pub(crate) is_in_place: bool,
 }
 
 impl Consumers {
@@ -64,6 +67,9 @@ impl Consumers {
 
         Self {
             password_only: found.iter().map(PasswordOnly::warning).collect(),
+            is_in_place: generators
+                .iter()
+                .any(|it| it.spec["engine"] == "postgresql" && it.spec["user"].is_string()),
             only_pods,
             ..Self::default()
         }

@@ -126,5 +126,6 @@ async fn other_holders(
 
     let consumers = Vec::from_iter(application.consumers.iter().map(ToString::to_string));
     let holders = traces.items.iter().flat_map(|it| coffer_holders::holders(it, |_| true));
-    Ok(holders.filter(|it| !consumers.contains(it)).collect())
+    let own = format!("Secret/{}", application.name());
+    Ok(holders.filter(|it| !consumers.contains(it) && *it != own).collect())
 }

@@ -63,6 +63,14 @@ fn delivery_steps(plan: &Plan) -> Vec<String> {
     }
     steps.extend(coverage.generators.iter().map(|it| format!("replace the values of {it}")));
     if plan.untested.is_none() && coverage.restores.is_none() {
+        if plan.consumers.is_in_place {
+            if !coverage.emergency {
+                steps.push("wait while a holder could not restart at once".to_owned());
+            }
+            steps.push(
+                "set the new password, which ends the present one: logins fail until the restarts".to_owned(),
+            );
+        }
         steps.push("log in with the new values, and stop if that fails".to_owned());
     }
 
@@ -106,6 +114,9 @@ fn restart_steps(plan: &Plan) -> Vec<String> {
 fn revocation_steps(plan: &Plan) -> Vec<String> {
     let coverage = &plan.coverage;
     let mut steps = Vec::new();
+    if plan.consumers.is_in_place {
+        return steps;
+    }
     if coverage.revokes.is_empty() {
         steps.push(
             "revoke nothing, because the ExternalSecret has no credential that Coffer can revoke".to_owned(),

@@ -41,7 +41,7 @@ pub(crate) struct Decision {
 }
 
 /// The order of restarts. The lowest goes first, and the fields count in this order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     /// Whether the restart can wait for others. The repair of a failed workload cannot, unless it risks downtime. It
     /// goes first, so that a second bad value reaches no second workload.

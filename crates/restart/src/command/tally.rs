@@ -279,6 +279,8 @@ impl<'a> Tally<'a> {
         if let Some(error) = error.as_ref().filter(|_| error != self.error) {
             progress(&format!("retrying: {error}"));
         }
+        // A rotation shows only the last line, so the state of each unfinished workload has to follow an error again.
+        let repeats = self.options.is_rotation && self.error.is_some() && error.is_none();
         self.error = error;
 
         let own = BTreeSet::from_iter(self.decisions().map(|it| it.workload.clone()));
@@ -293,7 +295,9 @@ impl<'a> Tally<'a> {
                         && status.awaited().is_some_and(|it| own.contains(it))
                 }
             };
-            if !is_quiet && self.shown.get(object) != Some(&line) {
+            let is_due =
+                self.shown.get(object) != Some(&line) || (repeats && decision.status != Status::Idle);
+            if is_due && !is_quiet {
                 let namespace = object.namespace.as_ref().filter(|_| self.request.namespace.is_empty());
                 let prefix = namespace.map(|it| format!("{it}:")).unwrap_or_default();
                 // A rotation shows the last line as what it is waiting for, and "done" would be misleading there.
@@ -314,7 +318,7 @@ impl<'a> Tally<'a> {
         progress: &mut dyn FnMut(&str),
     ) -> Reports {
         // Keep the last round's error for the message, and bring the progress display up to date if there was one.
-        let cause = self.error.take().map(|error| format!(": {error}")).unwrap_or_default();
+        let cause = self.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
         if !self.shown.is_empty() {
             self.show(None, progress);
         }
@@ -407,4 +411,45 @@ fn outage(member: &Member<'_>) -> Option<String> {
     let (pod, input) = users(member).next().filter(|_| users(member).all(|it| it.0.health.is_down()))?;
     let (_, symptom) = pod.health.trouble(member.now, Duration::ZERO)?;
     Some(format!("no pod works with {input}; pod {}: {symptom}", pod.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use coffer_runtime::clock::SystemClock;
+
+    use super::*;
+    use crate::decision::Rank;
+
+    #[test]
+    fn an_error_that_has_passed_is_not_the_last_line_of_a_rotation() {
+        let decision = Decision {
+            workload: ObjectRef::new("Deployment", "shop", "web"),
+            status: Status::Waiting(Wait::Budget),
+            inputs: [].into(),
+            reason: String::new(),
+            is_selected: true,
+            has_failed: false,
+            is_repair: false,
+            is_cut_over: false,
+            has_work: true,
+            rank: Rank::default(),
+            untried: [].into(),
+            digests: [].into(),
+            is_canary: false,
+        };
+        let request = Request::default();
+        let mut options = Options::new(Arc::new(SystemClock::new()));
+        options.is_rotation = true;
+        let mut tally = Tally::new(&request, &options);
+        tally.outcomes.insert("shop".to_owned(), Outcome { decisions: vec![decision], ..Outcome::default() });
+
+        let mut lines = Vec::new();
+        for error in [None, Some("conflict".to_owned()), None, None] {
+            tally.show(error, &mut |line| lines.push(line.to_owned()));
+        }
+        let waiting = "shop:Deployment/web: its disruption budget allows no eviction";
+        assert_eq!(lines, [waiting, "retrying: conflict", waiting]);
+    }
 }

@@ -100,6 +100,8 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "dr::replicator::a_replicator_whose_target_is_full_"),
     // CI has the same steps on the embedded store, and store/peers compares that store with etcd.
     ("coffer/peers", "trip::the_whole_trip_on_etcd"),
+    // CI follows a rotation and an outage in the console. The unit tests of ui and of the commands have the verdicts.
+    ("coffer/peers", "console::the_command_the_console_and_the_metric_"),
     // It measures an accuracy. CI finds each kind of reference.
     ("coffer/peers", "trace::projects::"),
     // CI keeps the fields of newer CRDs in an upgrade of the chart.

@@ -10,6 +10,7 @@ import subprocess
 import threading
 from typing import Any
 
+import roles
 from case import Case
 from cluster import get, kubectl
 from databases import PostgreSQL
@@ -155,6 +156,8 @@ def cloud_native_role(case: Case) -> None:
 
 def cloud_native_secret(case: Case) -> None:
     """CloudNativePG's own Secret rotates, with each of its forms of the password."""
+    # The operator looks the Secret's owner up, which the chart's role does not permit for other groups.
+    case.stack.enter_context(roles.expect_denied(lambda it: it.verb == "get" and it.path.endswith("/clusters/pg")))
     operator = StandIn(case)
     original = values(case, SECRET)
     apply(case, coffer(case, "setup", f"secret/{SECRET}", "--in-place").stdout)

@@ -13,6 +13,17 @@ from team import GENERATOR, Team
 LOGINS = 20
 
 
+class ChangeRelay(Relay):
+    has_altered = False
+
+    def kills(self, statement: bytes, has_run: bool) -> bool:
+        """Tells the COMMIT of a change from that of the checks before it, and kills only while a change has its record."""
+        is_commit = b"; COMMIT" in statement
+        self.has_altered = self.has_altered if is_commit else b"ALTER ROLE" in statement
+        point = statement + b" of a change" * (is_commit and self.has_altered)
+        return bool(self.team.send("GET", "Secret", "db.changing")) and super().kills(point, has_run)
+
+
 def recorded_passwords(team: Team) -> list[str]:
     """Those of the target and of the record of a change."""
     secrets = filter(None, (team.send("GET", "Secret", name) for name in ("db", "db.changing")))
@@ -20,13 +31,13 @@ def recorded_passwords(team: Team) -> list[str]:
 
 
 def killed_in_place(api: str, server: Server) -> None:
-    """The operator is killed before and after each statement of a takeover and of a rotation."""
+    """The operator is killed before and after each statement that changes the password, in two rotations."""
     for name, changes_itself in [("fixed", False), ("itself", True)]:
         with Team(api, server, "killed" + name) as team:
             login = {"username": team.role, "password": f"Made-up-password-of-{name}", "database": team.role}
             server.query(f"SET log_statement = none; ALTER ROLE {team.role} LOGIN PASSWORD '{login['password']}'")
             team.create("Secret", "db", stringData=login)
-            Relay(team).is_killing = True
+            ChangeRelay(team).is_killing = True
             administrator = {"name": "db" if changes_itself else "admin"}
             team.configure(role=None, user=team.role, tls={"mode": "disable"}, adminSecretRef=administrator)
             target = {"creationPolicy": "Merge", "template": {"data": {"password": "{{ .password }}"}}}

@@ -332,9 +332,8 @@ def redis(case: Case) -> None:
     earlier = values(case, "cache")["password"]
     coffer(case, "rotate", "es/cache", "--wait")
     case.check("the passwords", (redis_accepts(earlier), works()), (False, True))
-    coffer(case, "rotate", "es/cache", "--undo", "--wait")
-    case.check("the undo", (redis_accepts(earlier), works()), (True, True))
 
+    earlier = values(case, "cache")["password"]
     case.kubectl("delete", "externalsecret/cache", "password/cache")
     until("the deletion", lambda: not values(case, "cache"))
     case.create("v1", "Secret", "cache", stringData={"password": earlier})

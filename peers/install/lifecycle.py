@@ -246,8 +246,13 @@ def uninstall_deletes_no_secret() -> None:
     await_value("shop", "db", "url", "postgres://app:two@db")
 
 
-def the_script_releases_a_namespace_with_a_push_secret() -> None:
-    assert "pushsecret.external-secrets.io/push patched" in run("deploy/remove-finalizers.sh", "--uninstall")
+def detach() -> str:
+    """The Lease of an operator whose roles went before its pod has to expire first."""
+    return str(until(lambda: run(COFFER, "operator", "detach"), PATIENCE))
+
+
+def detaching_releases_a_namespace_with_a_push_secret() -> None:
+    assert re.search(r"pusher +PushSecret/push +release", detach())
     kubectl(f"delete namespace pusher --timeout={PATIENCE}s")
     assert bao("secret/data/left")["data"]["data"] == {"k": "kept"}
 
@@ -291,9 +296,10 @@ def the_api_server_accepts_every_option() -> None:
 
 
 def crds_from_kubectl_are_adopted_and_kept() -> None:
-    run("deploy/remove-finalizers.sh")
+    detach()
     kubectl("delete -f deploy/crds --timeout=5m")
     kubectl("create -f deploy/crds")
+    await_value("shop", "db", "url", "postgres://app:two@db")
     values = {"createOperator": False, "webhook": {"create": False}}
     kubectl("annotate -f deploy/crds helm.sh/resource-policy=keep")
     helm(f"install adopted {CHART} --take-ownership", values)
@@ -368,7 +374,7 @@ def main() -> None:
             the_key_manager_and_agent_encrypt_secrets,
             the_replicator_copies_from_another_etcd,
             uninstall_deletes_no_secret,
-            the_script_releases_a_namespace_with_a_push_secret,
+            detaching_releases_a_namespace_with_a_push_secret,
             a_scoped_release_needs_only_its_namespace,
             the_plain_manifests_install_too,
             the_api_server_accepts_every_option,

@@ -1,6 +1,22 @@
 //! Checks an installation of the operator, and with [`files`] manifests without a cluster.
 //!
 //! `observe` reads the cluster once. The other modules are pure, and each evaluates one part of what was read.
+//!
+//! The checks run in the order of their dependencies:
+//!
+//! | Check | Evidence | It is an error if | Permission |
+//! |---|---|---|---|
+//! | CRDs | The API server's discovery | ExternalSecret or SecretStore is not served as v1. Other missing kinds are a warning. | none |
+//! | storage | `/readyz` of Coffer's API server | Its disk or etcd is full. The other checks are then skipped. | none |
+//! | operator | Its Lease, which has its version, or else its Deployment | None runs, its Deployment has no ready pod, or it may not list pods and Leases. | `list` Leases and Deployments in all namespaces; for an operator without a Lease, `create` SubjectAccessReviews |
+//! | webhook | The dry run of an invalid ExternalSecret, in the namespace of your context or of `-n` | The API server cannot call it. The webhook is optional. | `get` ValidatingWebhookConfigurations, `create` ExternalSecrets |
+//! | rotations | The namespaces that the operator announces. A warning names each held credential, if you may `list` GeneratorStates. | An ExternalSecret has `coffer.dev/retire` in another namespace. | `list` Leases and Namespaces |
+//! | stores | Their Ready conditions | A store is not ready, or has no status. With `-n`, a ClusterSecretStore that the namespace does not use is a warning. | `list` both kinds |
+//! | ExternalSecrets | Their Ready conditions, and the stores that they name | One is not ready, has no status, is overdue, or has an immutable target with outdated values. | `list` ExternalSecrets |
+//!
+//! The result is unknown if there is no error, but something may not be read, is less than a minute old and has no
+//! status yet, or was edited and has not synced since. The report has the `result` (`passed`, `failed` or `unknown`),
+//! the `stores`, and the `findings`, each with its `check`, `severity`, `message`, `remedy` and `objects`.
 
 mod crds;
 mod external_secrets;
@@ -29,7 +45,7 @@ use kube::Client;
 pub use self::crds::INSTALL;
 pub use self::observe::Error;
 use self::observe::Observed;
-pub use self::operator::{Operators, Presence};
+pub use self::operator::{ActiveOperator, Evidence, Operators, Presence};
 pub use self::permissions::GRANT_LISTS;
 use self::permissions::Review;
 use self::report::Finding;

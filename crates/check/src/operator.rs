@@ -1,6 +1,9 @@
 //! Whether an operator runs.
 //!
 //! A Lease is the direct evidence. ESO, and an operator that may not write Leases, are found by their Deployment.
+//!
+//! A Deployment counts if its container is named `external-secrets`, as in both charts, or its image `external-secrets`
+//! or `coffer`. The commands that show what an operator last recorded use this to warn if none runs.
 
 use coffer_operator::presence::{self, OperatorLease, Scope};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
@@ -47,6 +50,24 @@ pub enum Presence {
     Unknown,
 }
 
+/// An operator that runs, or may start at any moment.
+#[derive(Debug, Clone)]
+pub struct ActiveOperator {
+    /// The object that shows it.
+    pub evidence: Evidence,
+    /// Whether it is Coffer, and not ESO.
+    pub is_coffer: bool,
+}
+
+/// An object that shows that an operator is active.
+#[derive(Debug, Clone)]
+pub enum Evidence {
+    /// Its Deployment wants a pod.
+    Deployment(ObjectKey),
+    /// It holds its Lease.
+    Lease(ObjectKey),
+}
+
 impl Operators {
     /// Lists both kinds in all namespaces. A list that fails is an observation too.
     pub async fn read(client: &Client, clock: &dyn Clock) -> Self {
@@ -64,16 +85,16 @@ impl Operators {
 
     /// Whether an operator runs that serves `namespace`, or any operator if that is "".
     pub fn presence(&self, namespace: &str) -> Presence {
-        let serves = |only: &str| namespace.is_empty() || only.is_empty() || only == namespace;
         let leases = self.leases.as_deref().unwrap_or_default();
-        let deployed =
-            Vec::from_iter(self.deployments.iter().flatten().filter(|it| serves(&it.only_namespace)));
+        let deployed = Vec::from_iter(
+            self.deployments.iter().flatten().filter(|it| serves(&it.only_namespace, namespace)),
+        );
         let runs_without_lease = |deployment: &&OperatorDeployment| {
             0 < deployment.wanted_pods.min(deployment.ready_pods)
                 && !leases.iter().any(|it| deployment.owns(it))
         };
 
-        if leases.iter().any(|it| it.is_held && serves(only_namespace(it)))
+        if leases.iter().any(|it| it.is_held && serves(only_namespace(it), namespace))
             || deployed.iter().any(runs_without_lease)
         {
             Presence::Running
@@ -82,6 +103,30 @@ impl Operators {
         } else {
             Presence::Stopped
         }
+    }
+
+    /// The Deployments and Leases of the operators that serve `namespace`, or any if that is "", and that run or may
+    /// start at any moment. Unlike [`Self::presence`], this includes a Deployment whose pod is not ready.
+    pub fn active(&self, namespace: &str) -> Vec<ActiveOperator> {
+        let deployments = self.running().filter(|it| serves(&it.only_namespace, namespace));
+        let leases = self.leases.iter().flatten();
+        let leases = leases.filter(|it| it.is_held && serves(only_namespace(it), namespace));
+
+        let deployments = deployments.map(|it| ActiveOperator {
+            evidence: Evidence::Deployment(it.key.clone()),
+            is_coffer: it.is_coffer,
+        });
+        // ESO can hold a Lease that Coffer has held before, but announces nothing on it.
+        let leases = leases.map(|it| ActiveOperator {
+            evidence: Evidence::Lease(it.key.clone()),
+            is_coffer: it.scope.is_some(),
+        });
+        deployments.chain(leases).collect()
+    }
+
+    /// Why the Leases or the Deployments could not be listed.
+    pub fn failure(&self) -> Option<&ApiError> {
+        self.leases.as_ref().err().or(self.deployments.as_ref().err())
     }
 
     /// Whether the Deployments show that no operator is installed outside `namespace`.
@@ -103,6 +148,11 @@ impl Operators {
     pub(super) fn scopes(&self) -> impl Iterator<Item = &Scope> {
         self.leases.iter().flatten().filter_map(|lease| lease.scope.as_ref())
     }
+}
+
+/// Whether an operator for the namespace `only` serves `namespace`. For both, "" stands for all.
+fn serves(only: &str, namespace: &str) -> bool {
+    namespace.is_empty() || only.is_empty() || only == namespace
 }
 
 /// The only namespace that the holder of `lease` serves, or "".

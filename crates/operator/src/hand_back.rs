@@ -2,6 +2,14 @@
 //!
 //! ESO refreshes if the `data-hash` of a target does not cover all its keys. The running operator leaves that hash as
 //! it wrote it, because the mismatch shows which Secrets have values of others.
+//!
+//! The hand-back renews that hash. It also makes each target the owner of its record and copies, which ESO would never
+//! delete, and deletes the Rotation objects if it may. Under `creationPolicy: Owner`, ESO still drops an added key at
+//! its next refresh, which comes at once if the ExternalSecret is periodic and has no generator.
+//!
+//! It needs `list` on ExternalSecrets, PushSecrets and Secrets, and `get` and `patch` on Secrets. Without `get` on
+//! ClusterGenerators, Webhooks and STSSessionTokens, it lists their users as not checked. A target that is not a Secret
+//! is not checked, and can stay at risk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +20,7 @@ use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
-use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::informer::Informer;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -35,6 +43,8 @@ use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
 use crate::generator::CLUSTER_GENERATORS;
 use crate::internal::{self, GENERATED, Lifetime, replaced};
+use crate::leaving::Entry;
+use crate::leaving::finalizers::{self, UNKNOWN_TO_ESO};
 use crate::push_record::object::PUSH_SECRETS;
 use crate::{OperatorConfig, config};
 
@@ -47,9 +57,9 @@ const DAMAGED: &str = "its Secret is gone or may have lost a value, so ESO would
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
-    /// The hash of its Secret was renewed.
+    /// The hash of its Secret was renewed, or its finalizer was removed.
     Prepared,
-    /// The hash of its Secret would have been renewed, but this was a dry run.
+    /// That would have been done, but this was a dry run.
     WouldPrepare,
     /// ESO may still replace a value.
     AtRisk,
@@ -68,37 +78,13 @@ impl std::fmt::Display for Outcome {
     }
 }
 
-/// An ExternalSecret or a PushSecret that ESO would not leave alone after a switch back to it.
-#[derive(Debug, Clone, Serialize)]
-pub struct Entry {
-    /// Its namespace.
-    pub namespace: String,
-    /// The object, as `KIND/NAME`.
-    pub object: String,
-    /// Whether the object was prepared, or remains at risk.
-    pub result: Outcome,
-    /// Why ESO would not leave the object alone.
-    pub detail: String,
-}
-
-impl Entry {
-    fn new(resource: &Resource, key: &ObjectKey, (result, detail): (Outcome, String)) -> Self {
-        Self {
-            namespace: key.namespace.clone(),
-            object: format!("{}/{}", resource.kind, key.name),
-            result,
-            detail,
-        }
-    }
-}
-
 /// The result of the hand-back to ESO for all objects.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
     /// The number of ExternalSecrets and PushSecrets.
     pub examined: usize,
     /// The objects that needed preparation, are at risk or could not be checked.
-    pub items: Vec<Entry>,
+    pub items: Vec<Entry<Outcome>>,
 }
 
 /// Prepares a switch back to ESO for the ExternalSecrets and PushSecrets in `config.namespace`, or in all namespaces,
@@ -148,7 +134,7 @@ pub fn run(config: OperatorConfig, dry_run: bool) -> BoxFuture<'static, Result<R
         // of its Secret is outdated, renew that, so that ESO sees no reason to refresh.
         for (object, finding) in findings {
             let extensions = extensions::of_external_secret(&view.api, &object).await;
-            let entry = |extension| Entry::new(&EXTERNAL_SECRETS, &object.key, extension_risk(extension));
+            let entry = |extension| Entry::new(EXTERNAL_SECRETS.kind, &object.key, extension_risk(extension));
             items.extend(extensions.into_iter().map(entry));
 
             let key = object.target();
@@ -162,10 +148,35 @@ pub fn run(config: OperatorConfig, dry_run: bool) -> BoxFuture<'static, Result<R
                     results_by_secret.entry(key).or_insert(result).clone()
                 }
             };
-            items.push(Entry::new(&EXTERNAL_SECRETS, &object.key, result));
+            items.push(Entry::new(EXTERNAL_SECRETS.kind, &object.key, result));
         }
         items.extend(pushes.into_iter().flatten());
         Ok(Report { examined, items })
+    }
+    .boxed()
+}
+
+/// Removes the finalizers that ESO 0.16 does not know, in `namespace` or in the whole cluster. That causes no refresh,
+/// and an ESO that uses one of them adds it again.
+///
+/// # Errors
+/// If an object cannot be listed or patched.
+pub fn remove_finalizers(
+    api: Api,
+    namespace: String,
+    dry_run: bool,
+) -> BoxFuture<'static, Result<Vec<Entry<Outcome>>, ApiError>> {
+    async move {
+        let outcome = if dry_run { Outcome::WouldPrepare } else { Outcome::Prepared };
+        let mut entries = Vec::new();
+        for object in finalizers::find(&api, &UNKNOWN_TO_ESO, &namespace).await? {
+            let why = "an older ESO would not remove its finalizer".to_owned();
+            entries.push(Entry::new(object.resource.kind, &object.key, (outcome, why)));
+            if !dry_run {
+                object.release(&api).await?;
+            }
+        }
+        Ok(entries)
     }
     .boxed()
 }
@@ -350,7 +361,7 @@ fn failed(error: &ApiError) -> String {
 }
 
 /// One item for each PushSecret, with its risks.
-async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Vec<Entry>>, ApiError> {
+async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Vec<Entry<Outcome>>>, ApiError> {
     let risks = Informer::default();
     let summary = |meta: Meta, object: &Json| {
         let generator = &object["spec"]["selector"]["generatorRef"];
@@ -370,7 +381,7 @@ async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Vec<Entry>>, A
         let user = User { kind: PUSH_SECRETS.kind, key: &key };
         let extension = user.through_generator(&view.api, &kind, &name).await.transpose();
         let results = extension.map(extension_risk).into_iter().chain(risk.map(at_risk));
-        entries.push(results.map(|result| Entry::new(&PUSH_SECRETS, &key, result)).collect());
+        entries.push(results.map(|result| Entry::new(PUSH_SECRETS.kind, &key, result)).collect());
     }
     Ok(entries)
 }

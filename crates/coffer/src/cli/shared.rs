@@ -24,6 +24,7 @@ const APPLICABLE: &[(&[&str], &[&str])] = &[
     (&["operator"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["operator", "plan"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["operator", "hand-back"], &["namespace", "kubeconfig", "context", "output", "verbose"]),
+    (&["operator", "detach"], &["namespace", "kubeconfig", "context", "output", "verbose"]),
     (&["webhook"], &["kubeconfig", "context", "verbose"]),
     (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
     (&["providers"], &["output"]),
@@ -70,8 +71,14 @@ const APPLICABLE: &[(&[&str], &[&str])] = &[
 const CONNECTION_FLAGS: [&str; 3] = ["as_user", "as_group", "request_timeout"];
 
 /// The commands that cover all namespaces by default. They accept `-A` anyway, because kubectl would need it.
-const CLUSTER_WIDE: &[&[&str]] =
-    &[&["check"], &["operator", "plan"], &["operator", "hand-back"], &["monitor"], &["ui"]];
+const CLUSTER_WIDE: &[&[&str]] = &[
+    &["check"],
+    &["operator", "plan"],
+    &["operator", "hand-back"],
+    &["operator", "detach"],
+    &["monitor"],
+    &["ui"],
+];
 
 /// The help text of a shared flag for a command in which it has another meaning than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
@@ -84,6 +91,7 @@ const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
     (&["operator", "hand-back"], "namespace", "Prepare only this namespace; defaults to all namespaces"),
+    (&["operator", "detach"], "namespace", "Detach only this namespace; defaults to all namespaces"),
     (&["restarter"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["monitor"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["ui"], "namespace", "Namespace that the link opens; defaults to all namespaces"),

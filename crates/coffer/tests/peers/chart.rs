@@ -344,38 +344,6 @@ spec: {secretStoreRef: {name: s}, data: [{secretKey: k, remoteRef: {key: k}}]}";
 }
 
 #[test]
-fn the_script_releases_push_secrets_only_for_an_uninstall() {
-    const PUSH: &str = "apiVersion: external-secrets.io/v1alpha1\nkind: PushSecret
-metadata: {name: p, namespace: default, finalizers: [pushsecret.externalsecrets.io/finalizer, example.com/own]}
-spec: {secretStoreRefs: [{name: s}], selector: {secret: {name: s}}}";
-    let etcd = Etcd::start();
-    let directory = tempfile::tempdir().expect("a directory");
-    let pki = Pki::create(&directory.path().join("pki"));
-    let server = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
-    let kubectl = server.kubectl();
-    let crd = pages::path("deploy/crds/external-secrets.io_pushsecrets.yaml");
-    kubectl.ok(&["create", "--validate=false", "-f", &crd.to_string_lossy()]);
-    let create = ["create", "--validate=false", "-f-"];
-    until("the CRD", || (kubectl.run_with_input(&create, PUSH).code == 0).then_some(()));
-
-    let path = format!("{}:/usr/bin:/bin", program("kubectl").parent().expect("a directory").display());
-    let script = |flags: &[&str]| {
-        let mut command = Command::new(pages::path("deploy/remove-finalizers.sh"));
-        command.env("PATH", &path).env("HOME", directory.path()).env("KUBECONFIG", server.kubeconfig());
-        run(command.args(flags))
-    };
-
-    let finalizers =
-        || kubectl.ok(&["get", "pushsecret/p", "-n=default", "-o=jsonpath={.metadata.finalizers[*]}"]);
-    succeeds(script(&[]));
-    let denied = script(&["--as=nobody", "--uninstall"]);
-    assert!(denied.code == 1 && denied.stderr.contains("forbidden"), "{}", denied.stderr);
-    assert_eq!(finalizers(), "pushsecret.externalsecrets.io/finalizer example.com/own");
-    assert!(succeeds(script(&["--uninstall"])).contains("stay in their stores"));
-    assert_eq!(finalizers(), "example.com/own");
-}
-
-#[test]
 fn the_systemd_units_command_starts() {
     let unit = std::fs::read_to_string(pages::path("deploy/systemd/coffer.service")).expect("the unit");
     let directory = tempfile::tempdir().expect("a directory");

@@ -18,6 +18,7 @@ mod config_errors;
 mod config_maps;
 mod console;
 mod custom_resources;
+mod detach;
 mod differential;
 mod dr;
 mod edge_cases;

@@ -28,6 +28,9 @@ use crate::push_record::object::PUSH_SECRETS;
 
 pub(crate) use promotion::make_way;
 
+/// The resources of ClusterExternalSecret and ClusterPushSecret.
+pub(crate) const PARENTS: [Resource; 2] = [CLUSTER_EXTERNAL_SECRET.parent, CLUSTER_PUSH_SECRET.parent];
+
 /// The enabled controllers. An operator that is limited to one namespace has none.
 pub(crate) fn controllers(watches: &Watches, registry: &Registry) -> Vec<Arc<Controller>> {
     let options = &watches.shared.settings;

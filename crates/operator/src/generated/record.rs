@@ -38,7 +38,7 @@ impl Section {
     }
 
     /// The passwords of both generations by name, because the pending one may have been delivered too.
-    pub(super) fn passwords(&self) -> SecretMap {
+    pub(crate) fn passwords(&self) -> SecretMap {
         let mut all = self.current.as_ref().map(|it| it.discarded(None)).unwrap_or_default();
         for (name, value) in self.pending.iter().flat_map(|it| it.discarded(self.current.as_ref())) {
             all.insert(if all.contains_key(&name) { format!("{name}.pending") } else { name }, value);

@@ -21,6 +21,7 @@ mod conditions;
 mod costly;
 mod deletion;
 mod denials;
+mod detach;
 mod drift;
 mod early;
 mod edits;

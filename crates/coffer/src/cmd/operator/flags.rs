@@ -1,4 +1,17 @@
 //! The flags of `coffer operator`, `webhook` and `certcontroller`, named as ESO's.
+//!
+//! Under the name `external-secrets`, the binary is `coffer operator --record-source-versions=false` with the Lease
+//! `external-secrets-controller`, and has the subcommands `webhook` and `certcontroller`. The latter's Lease is
+//! `crd-certs-controller`. Each of these flags of ESO is accepted, and logs one line at start:
+//!
+//! | Flag | Why it has no effect |
+//! |---|---|
+//! | `--enable-http2` | Metrics and webhooks use HTTP/1.1. |
+//! | `--client-qps`, `--client-burst`, except for the operator | The API server's flow control limits requests. |
+//! | `--enable-extended-metric-labels` | Metrics have the standard labels only. |
+//! | `--enable-*-caching`, `--enable-partial-cache`, `--enable-secret-api-read-on-cache-mismatch` | Only metadata is cached. |
+//! | The providers' cache flags, such as `--enable-vault-token-cache` | Each store keeps its client and token for up to an hour. |
+//! | `--tls-min-version` below 1.2, CBC suites in `--tls-ciphers` | These are never offered. |
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -184,6 +197,24 @@ pub(crate) enum OperatorCommand {
         /// Print the results without changing anything
         #[arg(long)]
         dry_run: bool,
+
+        /// Also remove the finalizers that an ESO before 2.9 does not know; Coffer has to be stopped
+        #[arg(long)]
+        remove_finalizers: bool,
+    },
+    /// Prepare an uninstall, so that deleting the CRDs deletes no Secret that you need
+    ///
+    /// Prints a plan, and carries it out if no rotation is unfinished and the operator is stopped. It frees the targets
+    /// from their owners, and removes the finalizers and those of Coffer's own Secrets whose values exist elsewhere. It
+    /// revokes nothing, and names each credential that stays valid or will expire. It can be run again at any time.
+    Detach {
+        /// Print the plan without changing anything
+        #[arg(long)]
+        dry_run: bool,
+
+        /// Continue although a rotation is unfinished, or you may not check that the operator is stopped
+        #[arg(long)]
+        force: bool,
     },
 }
 

@@ -1,10 +1,12 @@
 //! `coffer operator`: the operator alone, on any Kubernetes API server.
 
 pub(crate) mod certcontroller;
+mod detach;
 pub(crate) mod flags;
 mod hand_back;
 mod holders;
 mod install;
+mod leaving;
 mod notify;
 mod plan;
 pub(crate) mod webhook;
@@ -41,7 +43,12 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         Some(OperatorCommand::Plan { ambient_credentials }) => {
             return plan::run(global, flags, ambient_credentials).await;
         }
-        Some(OperatorCommand::HandBack { dry_run }) => return hand_back::run(global, flags, dry_run).await,
+        Some(OperatorCommand::HandBack { dry_run, remove_finalizers }) => {
+            return hand_back::run(global, flags, hand_back::Options { dry_run, remove_finalizers }).await;
+        }
+        Some(OperatorCommand::Detach { dry_run, force }) => {
+            return detach::run(global, detach::Options { dry_run, force }).await;
+        }
         None => {}
     }
 

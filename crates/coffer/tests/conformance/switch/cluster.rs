@@ -208,17 +208,11 @@ impl Cluster {
         run(self.command(env!("CARGO_BIN_EXE_coffer")).args(["operator", TRUST, command, "-o", "json"]))
     }
 
-    /// Runs the script of the migration guide.
+    /// Runs the last command of the migration guide.
     pub(super) fn remove_finalizers(&self) -> Output {
-        let path = format!("{}:/usr/bin:/bin", program("kubectl").parent().expect("a directory").display());
-        let mut script =
-            self.command(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/remove-finalizers.sh"));
-        script
-            .env("PATH", path)
-            .env("KUBECONFIG", self.server.kubeconfig())
-            .output()
-            .expect("the script starts")
-            .into()
+        let mut command = self.command(env!("CARGO_BIN_EXE_coffer"));
+        command.args(["operator", "hand-back", "--remove-finalizers"]);
+        run(command.env("KUBECONFIG", self.server.kubeconfig()))
     }
 
     pub(super) fn list(&self, path: &str) -> Vec<Json> {

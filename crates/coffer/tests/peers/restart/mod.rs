@@ -12,6 +12,7 @@ mod automatic;
 mod cluster;
 mod command;
 mod database_login;
+mod detach;
 mod kubelet;
 mod layers;
 mod mixed;

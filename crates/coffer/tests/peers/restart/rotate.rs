@@ -17,25 +17,25 @@ use super::kubelet::WRONG_IMAGE;
 use super::namespace::{Namespace, next_second};
 
 /// The password of the user `postgres`, from `postgres.sh`.
-const ADMINISTRATOR: &str = "administrator";
+pub(super) const ADMINISTRATOR: &str = "administrator";
 /// The lifetime of a lease and of the login that owns it. A renewal can be late by two thirds of it.
 const LIFETIME: Duration = Duration::from_secs(45);
 /// The lifetime in the tests that are not about renewals, so that only a revocation can drop a user.
-const LONG_LIFETIME: Duration = Duration::from_secs(1800);
+pub(super) const LONG_LIFETIME: Duration = Duration::from_secs(1800);
 const POLICY: &str = r#"
 path "database/creds/app"                     { capabilities = ["read"] }
 path "sys/leases/revoke/database/creds/app/*" { capabilities = ["update"] }
 path "auth/token/renew-accessor"              { capabilities = ["update"] }"#;
 const EXTERNAL_SECRET: &str = "/apis/external-secrets.io/v1/namespaces/shop/externalsecrets";
 
-struct Postgres {
+pub(super) struct Postgres {
     process: Process,
-    port: String,
+    pub(super) port: String,
     _directory: TempDir,
 }
 
 impl Postgres {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let port = free_port().to_string();
         let mut command = Command::new(pages::path("peers/rotate/postgres.sh"));
@@ -60,7 +60,7 @@ impl Drop for Postgres {
     }
 }
 
-fn psql(port: &str, user: &str, password: &str, query: &str) -> Output {
+pub(super) fn psql(port: &str, user: &str, password: &str, query: &str) -> Output {
     let mut command = Command::new(program("psql"));
     command.args(["-XAtw", "-h", "127.0.0.1", "-p", port, "-U", user, "-d", "postgres", "-c", query]);
     run(command.env_clear().env("PGPASSWORD", password))
@@ -74,7 +74,7 @@ fn write(bao: &OpenBao, path: &str, body: &Value) -> Value {
 }
 
 /// Creates the ExternalSecret `db` and what it needs.
-fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres, lifetime: Duration) {
+pub(super) fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres, lifetime: Duration) {
     let write = |path, body| write(bao, path, &body);
     let url = format!("postgresql://postgres:{ADMINISTRATOR}@127.0.0.1");
     let seconds = lifetime.as_secs();
@@ -114,7 +114,7 @@ fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres, lifetime: D
 
 /// Starts an operator with the chart's roles for rotations in the namespace `shop`. Its log continues that of the
 /// earlier operators in `home`.
-fn operator_of(ns: &Namespace<'_>, home: &TempDir) -> Process {
+pub(super) fn operator_of(ns: &Namespace<'_>, home: &TempDir) -> Process {
     operator_for(ns.cluster, "shop", home)
 }
 
@@ -387,7 +387,7 @@ fn a_deletion_revokes_no_lease_under_the_pods_of_a_copy() {
     assert_eq!(postgres.users().len(), 1);
 }
 
-fn wait_for_secret(ns: &Namespace<'_>, name: &str) {
+pub(super) fn wait_for_secret(ns: &Namespace<'_>, name: &str) {
     until(name, || items(&ns.get("secrets")["items"]).any(|it| it["metadata"]["name"] == name).then_some(()));
 }
 

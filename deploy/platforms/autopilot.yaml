@@ -1,4 +1,6 @@
 # Values of Coffer's chart for GKE Autopilot, which bills 0.5 CPUs and 2 GiB for a container without requests.
+# The requests are a starting point; compare them with the memory in BENCHMARKS.md for a cluster of your size.
+# The platform manages its own encryption at rest, so leave keyManager, keyAgent and sync off.
 resources: &large
   requests: {cpu: 100m, memory: 512Mi}
 webhook:

@@ -2,6 +2,10 @@
 //!
 //! A cause follows from the objects, or is the reason of the Ready condition. Messages are shown and never parsed,
 //! so the groups are the same with ESO as the operator.
+//!
+//! A store that is missing, has the other kind, does not admit the namespace or is not ready forms a group. The table
+//! lists five ExternalSecrets of each. A message begins with ESO's text, to which the operator appends the entry and
+//! the cause, with at most 1,000 characters and without values.
 
 use std::collections::BTreeMap;
 

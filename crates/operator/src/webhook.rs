@@ -1,4 +1,23 @@
 //! The validating and conversion webhooks, at ESO's paths. They read nothing but the request.
+//!
+//! | Path | Purpose |
+//! |---|---|
+//! | `/validate-external-secrets-io-v1-externalsecret` | checks policies, data sources, duplicate keys and template targets, and warns about mistakes in Coffer's annotations |
+//! | `/validate-external-secrets-io-v1-secretstore` | checks the provider's settings, without connecting |
+//! | `/validate-external-secrets-io-v1-clustersecretstore` | the same, and the namespace patterns |
+//! | `/convert` | converts between v1beta1 and v1 |
+//!
+//! A request may have up to 7 MiB. The process is ready while `tls.crt`, `tls.key` and `ca.crt` in `--cert-dir` are
+//! valid for `--dns-name`, and exits if they are not within two minutes of its start. Its pod has neither a token nor
+//! the CA's private key.
+//!
+//! These are the differences from ESO's webhook:
+//!
+//! - A store whose provider Coffer does not implement is denied.
+//! - An update that leaves an invalid `spec` unchanged is allowed with a warning, so that finalizers can be removed.
+//! - The paths with `v1beta1` and `/convert` are served for configurations that older releases of ESO left behind.
+//!   v1alpha1 is not converted.
+//! - A certificate that expires within `--lookahead-interval` causes a warning. ESO's webhook exits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

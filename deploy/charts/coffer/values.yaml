@@ -1,6 +1,28 @@
-# The top level configures the operator. The values of the External Secrets Operator's chart keep their names.
+# The top level configures the operator. The values of the External Secrets Operator's (ESO's) chart keep their names
+# and meanings, and the containers keep their names. These differ:
+# - leaderElect, livenessProbe and readinessProbe are on by default, and securityContext.runAsUser is 65532.
+# - concurrent applies to each store.
+# - extraArgs passes false and 0 as values, where ESO's chart passes the bare flag.
+# - webhook.metrics.service is a Service of its own, FULLNAME-webhook-metrics.
+# - A replicaCount above 1 elects a leader even without leaderElect. With rbac.create=false, it is rejected.
+# - image.flavour is rejected.
+# - extendedMetricLabels is ignored with a note. So are crds.conversion.enabled if installCRDs is true, and a
+#   webhook.image or certController.image that names an image `external-secrets` other than image.repository.
+# - enableHTTP2, vault.* and certController.enablePartialCache have no effect: metrics and webhooks use HTTP/1.1, each
+#   store keeps its client and token for up to an hour, and only metadata is cached.
+#
+# FULLNAME is the name of the operator's Deployment.
+# null restores a default, except that a boolean becomes false, a list other than trustedNamespaces becomes empty, and
+# a security context, node selector or optional duration is removed.
+# The schema checks the names directly under `resources`, but not the content of Kubernetes' other types.
+# All pods but those of the key agent and the Bitwarden SDK server meet the Pod Security level `restricted`.
+# In a clone, the chart has symbolic links into deploy/, so copy it with `helm package`. Helm's notices are harmless.
+#
+# The Bitwarden SDK server, the sidecar for 1Password, the NetworkPolicies, and the objects for cert-manager, the
+# Prometheus Operator, Grafana and OpenShift are rendered in tests, but not run against those products.
 
-# A published chart names its release's image here. In a clone, build one with `cargo xtask dist`.
+# A published chart names its release's image here, by a digest that another repository or tag drops.
+# In a clone, build one with `cargo xtask dist`.
 image:
   repository: coffer
   # Defaults to the chart's appVersion.
@@ -10,6 +32,7 @@ image:
   pullPolicy: IfNotPresent
 
 # Rejects the unknown values that ESO's chart ignores, instead of listing them in the release's notes.
+# Helm prints no notes for a dependency, so the Deployments list them in the annotation coffer.dev/ignored-values.
 strictValues: false
 
 nameOverride: ""
@@ -17,6 +40,7 @@ fullnameOverride: ""
 namespaceOverride: ""
 commonLabels: {}
 # More manifests, as objects or strings. They are rendered as templates, and deleted with the release.
+# They can read any value, and call ESO's named templates in templates/_eso.tpl, such as external-secrets.fullname.
 extraObjects: []
 
 # Used by each component that has no value of its own.
@@ -36,7 +60,9 @@ global:
       # Leaves user and group IDs to the platform: auto (on OpenShift), force or disabled.
       adaptSecurityContext: auto
 
-# Installs and upgrades the CRDs. The chart never deletes one.
+# Installs and upgrades the CRDs. The chart never deletes one, because that would delete the Secrets of its objects: each
+# has helm.sh/resource-policy=keep, and Prune=false for Argo CD. To adopt existing CRDs, add Helm's annotation first,
+# or undoing a failed upgrade would delete them. It does not protect them from an uninstall of ESO's release.
 installCRDs: true
 crds:
   createClusterExternalSecret: true
@@ -47,11 +73,15 @@ crds:
   createSecretStore: true
   annotations: {}
   # Whether v1beta1 is served. Without a value, it is served where the installed CRDs serve it.
+  # Before you set false, move every Helm release to v1: Helm cannot upgrade one with a version that is not served.
   unsafeServeV1Beta1: null
-  # Refuses an upgrade that would delete a CRD of ESO's release. The check needs permission to get CRDs.
+  # Refuses an upgrade that would delete a CRD of ESO's release. The check needs permission to get CRDs,
+  # and to list them in order to notice a kind that only a newer ESO has. Turn it off for a release without that.
   # Argo CD does not allow it, so there the chart refuses to leave out any CRD that the cluster has.
   checkOnUpgrade: true
   # Keeps the fields of installed CRDs that the chart's lack. Without this, every object loses those fields.
+  # Under Argo CD, which hides the installed CRDs, it lets ESO's kinds accept any field. They then lose the defaults and
+  # enumerated values of a newer ESO, and keep the defaults of ESO 0.16 only while v1beta1 is served.
   keepInstalledFields: true
   conversion:
     # With installCRDs=false: lets the certcontroller maintain the conversion webhook of your own CRDs.
@@ -59,14 +89,16 @@ crds:
 
 createOperator: true
 # Without a value, it is on if the chart creates the role for the Lease, and with restarts or rotations.
+# With your own roles, let the operator and the certcontroller get, create, update and patch Leases in their namespace.
+# Without an election, the old and the new pod overlap during an update, and rotations need a Lease of their own.
 leaderElect: null
-# Defaults to FULLNAME-controller.
+# Defaults to FULLNAME-controller. The certcontroller's Lease is FULLNAME-cert-controller.
 leaderElectionID: ""
 leaderElectionLeaseDuration: ""
 leaderElectionRenewDeadline: ""
 leaderElectionRetryPeriod: ""
 controllerClass: ""
-# ExternalSecrets reconciled at once for each store.
+# ExternalSecrets reconciled at once for each store. extraArgs.concurrent-total limits all stores together.
 concurrent: 16
 storeRequeueInterval: ""
 # Records remote versions and the time of each key's change in annotations, for `coffer trace`.
@@ -134,8 +166,14 @@ rotations:
   namespaces: []
   # A label selector for more namespaces, which need not exist yet, such as rotate=true.
   # RBAC cannot follow labels, so the operator may then restart workloads in every namespace.
+  # It cannot be combined with limitSearch, scopedRBAC or scopedNamespace. In a namespace without the label,
+  # `coffer rotate` is rejected. A refresh there still delivers a new value while fewer than four credentials are valid,
+  # but nothing is restarted or revoked until the label returns, even if the ExternalSecret is deleted.
   namespaceSelector: ""
   # Searches only the named namespaces for holders. Otherwise the operator may list every kind in the cluster.
+  # In both cases, it may get CRDs, and list nodes and APIServices. A limited search misses the holders in other
+  # namespaces, and covers a cluster-scoped kind only if the operator may list it. The rotation of a Secret that allows
+  # mirrors then waits until you acknowledge their controller, such as Controller/reflector.
   limitSearch: false
   # Kinds whose controllers take a new value by themselves, such as Ingress or GitRepository.source.toolkit.fluxcd.io.
   # List/PLURAL.GROUP waives a kind that cannot be listed.
@@ -205,13 +243,15 @@ bitwarden-sdk-server:
 
 rbac:
   create: true
-  # Stores with a serviceAccountRef need this.
+  # Stores with a serviceAccountRef need this, or a Role of their own.
   serviceAccountTokenCreate: true
+  # The built-in roles gain ESO's kinds and Coffer's generators. All three may read Rotations, and none may write them.
   aggregateToView: true
   aggregateToEdit: true
   aggregateToAdmin: true
   servicebindings:
     create: true
+  # A flag in extraArgs may need these. restarts, genericTargets and metrics.listen.auth add their own.
   extraRules: []
 # Grants the finalizers subresources, for API servers with OwnerReferencesPermissionEnforcement.
 openshiftFinalizers: true
@@ -269,7 +309,7 @@ podDisruptionBudget: &podDisruptionBudget
   minAvailable: 1
 networkPolicy: &networkPolicy
   # Without `ingress`, the container's ports are open. `egress` is required, except for the webhook: list DNS, the API
-  # server and the stores, or set it to [] if another policy allows them.
+  # server, the stores and the servers of login checks, or set it to [] if another policy allows them.
   enabled: false
 resources: {}
 # Flags without their dashes, such as {concurrent-total: 64, refuse-foreign-keys: true}.
@@ -459,6 +499,7 @@ keyAgent:
   # The nodes keep the last setting; [none] ends escrow.
   escrowRecipients: []
   # Only reads the file and escrows it. The files of k3s, RKE2, Talos and Kubespray need this.
+  # The agent then mounts the directory read-only, reads no Secret, and needs neither the manager nor `keys init`.
   # escrowOnly: true
   rbac:
     create: true
@@ -482,6 +523,7 @@ keyAgent:
   networkPolicy: *networkPolicy
 
 # `coffer sync run`. It makes this cluster the Standby and overwrites its objects with the Active's.
+# For a failback, set the same values on the former Active. They do not collide with deploy/sync/rbac.yaml.
 sync:
   create: false
   # Defaults to the release's.
@@ -496,9 +538,11 @@ sync:
     secretName: ""
   etcdPrefix: /registry
   # Not replicated. The namespaces of this release are always added; add those of the Active's release if they differ.
+  # The release's roles and CRDs are not replicated either. Pass the resulting --local-namespaces to `coffer sync check`.
   # null adds none, and stops an upgrade that would begin to replicate the namespace default.
   localNamespaces: null
   # Leaves out the admission policy that keeps Jobs from running on the Standby. Without it, they are not replicated.
+  # It needs Kubernetes 1.30, is not installed twice, and stays when you disable the replicator.
   skipFence: false
   # The ID of a `coffer sync plan` whose overwrites and deletions you accept. An ID works once.
   approve: ""

@@ -2,6 +2,33 @@
 //!
 //! `sources` finds the files, and `documents` splits and parses them. Each manifest is then compared with its CRD in
 //! `schemas`, and with the operator's own validator. `references` and `consumers` compare the manifests with each other.
+//!
+//! - A folder is searched for `.yaml`, `.yml` and `.json` files. Hidden entries, links to folders and the `templates`
+//!   of a Helm chart are left out. A document there that is not valid YAML is reported only if it names
+//!   `external-secrets.io/v1` or `coffer.dev/`, and is not a template in a folder named `templates`.
+//! - A file can have several documents, or a `List`. It can be UTF-8, or UTF-16 with a byte order mark, with any line
+//!   ends and at most 64 MiB.
+//! - A file that a kustomization in its folder or the parent folder lists as a patch is only a part of an object. Only
+//!   its fields and annotations are checked. If a patch among the files targets an object, a field that this object
+//!   lacks is only a warning.
+//! - A value with a variable of Flux, such as `${APP}`, and a value that SOPS has encrypted are not checked.
+//! - A manifest without a namespace counts as being in every namespace, unless `-n` gives it one.
+//!
+//! Each step of a manifest's check runs only if the earlier ones have found no error:
+//!
+//! | Step | Objects | Finds |
+//! |---|---|---|
+//! | Schema | ESO's and Coffer's kinds for syncing: ExternalSecrets, PushSecrets, their cluster kinds, stores and generators | Unknown kinds, versions, fields and values, wrong types, missing fields, and violations of the CRDs' patterns and rules |
+//! | Spec | The same | What the webhook or the operator rejects, such as an invalid duration, conflicting policies, or a store's incomplete login |
+//! | Templates | ExternalSecrets and PushSecrets | Syntax errors and unknown functions, also in rewrites and in the ConfigMaps of `templateFrom`. A key that no `data` entry fetches is a warning, and so is a missing key that the Secret's type requires. |
+//! | Names | Every kind | The mistakes in Coffer's annotations and labels, with the operator's own parsers |
+//! | References | ExternalSecrets and PushSecrets | A store or generator that the files have under a similar name, as another kind or in another namespace; two owners of one Secret in one folder |
+//! | Passwords | ExternalSecrets and PushSecrets | A generated password without a `refreshInterval`, which would be replaced every hour |
+//! | Consumers | Pods and workloads | A `secretKeyRef` to a key that its ExternalSecret does not write; a container that reads the password of a `DatabaseLogin` or `AccessKey` in the files, but not the name that changes with it |
+//!
+//! It does not notice a template that reads an optional entry as `.level`, which fails while that entry is absent. At
+//! most 20 problems are reported for one manifest. No finding shows a value of a Secret or of an annotation. An error
+//! in a template quotes that template, unless it is from a Secret.
 
 mod consumers;
 mod documents;

@@ -1,4 +1,10 @@
 //! The certificate controller: keeps the webhook's Secret valid and its CA in every caller's configuration.
+//!
+//! It fills an existing Secret with a CA and a serving certificate. Both last ten years, and are replaced 90 days
+//! before they expire. It writes the CA into each ValidatingWebhookConfiguration labelled
+//! `external-secrets.io/component=webhook`, and into the CRDs of `--crd-names` that have a conversion webhook. It is
+//! ready when that is done and the webhook's Service has a ready endpoint. Unlike ESO's, it records no Events and
+//! reports no reconciles.
 
 mod inject;
 mod material;

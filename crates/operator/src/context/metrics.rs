@@ -1,4 +1,16 @@
 //! The operator's metrics. Those that upstream has too keep its names.
+//!
+//! Those of controller-runtime have its buckets too, with these differences:
+//!
+//! - An ExternalSecret that fails counts as `result="error"` even if only an edit can repair it. ESO counts that as
+//!   `success`.
+//! - A ClusterExternalSecret or ClusterPushSecret with a failed namespace or an invalid spec also counts as `error`.
+//! - `controller_runtime_max_concurrent_reconciles` is the limit for all stores together. SecretStores and
+//!   ClusterSecretStores share theirs, and the queue `secretstore`.
+//! - `workqueue_depth` has no label `priority`, and `workqueue_retries_total` counts only retries after a backoff.
+//! - The controller `pushsecret` also counts its checks of the stores' finalizers. A PushSecret with an invalid spec is
+//!   not retried, and counts as `success`.
+//! - There are no `go_*` metrics, and the certcontroller reports no reconciles.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,12 @@
 //! Finds out which objects rely on the trust in their namespace.
+//!
+//! The plan lists them, and the operator gives each the event `ReliesOnTrust` when it first uses it after a start. Both
+//! read the spec, so neither notices a redirect or a DNS name that leads to a local address. Only the plan reads the
+//! Services of login checks. Outside a pod, the operator's own namespace is that of its kubeconfig's context.
+//!
+//! In an isolated namespace, addresses are checked after name resolution and after each redirect, also if an endpoint
+//! variable supplies them. A proxy may be local. A SecretStore that needs the operator's identity, or whose address is
+//! written as a local one, is not Ready. A generator's own login check is not limited to `--login-check-hosts`.
 
 use coffer_providers::contract::Author;
 use coffer_providers::reliance::Reliance;

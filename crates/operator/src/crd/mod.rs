@@ -2,6 +2,14 @@
 //!
 //! They are generated from the typed specs and embedded, so they are the same with any set of provider
 //! features. `deploy/crds` holds them as YAML.
+//!
+//! They have the fields of ESO 2.9 and three of 2.10. Coffer's own kinds, in `generators.coffer.dev` and `coffer.dev`,
+//! are optional. An installation keeps each field, enumerated value and served version of an installed CRD, and the
+//! three defaults that ESO 0.16 depends on.
+//!
+//! The operator reads all objects as v1. Its v1beta1 has the fields of v1, plus the v1beta1 defaults of
+//! `conversionStrategy`, `decodingStrategy` and `metadataPolicy`. Objects stored as v1beta1 remain readable when that
+//! version is not served.
 
 pub(crate) mod field_warnings;
 pub(crate) mod fields;

@@ -1,4 +1,7 @@
 //! The part of the plan that covers unknown fields.
+//!
+//! It lists at most 20 fields for one object, and none for a generator or ClusterSecretStore that it had no need to
+//! read.
 
 use coffer_model::ObjectRef;
 use coffer_resolver::spec::ExternalSecret;

@@ -102,9 +102,14 @@ async fn each_kind_is_created_and_read_back() {
         let expected: Value = serde_json::from_str(fields[6]).expect("JSON");
         let name = expected["metadata"]["name"].as_str().expect("a name");
         let found = client.get(&format!("{collection}/{name}")).await.json();
-        if let Some(spec) = expected.get("spec").filter(|_| !matches!(kind, "Job" | "StatefulSet")) {
+        if let Some(spec) = expected.get("spec").filter(|_| kind != "Job") {
             assert_eq!(&found["spec"], spec, "{kind}");
         }
+        let label = r#"{"metadata":{"labels":{"added":"yes"}}}"#;
+        let patched =
+            client.patch(&format!("{collection}/{name}"), "application/merge-patch+json", label).await;
+        assert_eq!(patched.code, 200, "{kind}: {}", patched.text);
+        assert_eq!(patched.json()["spec"], found["spec"], "{kind}");
         assert_eq!(found["metadata"]["generation"], expected["metadata"]["generation"], "{kind}");
         let table = client
             .send("GET", &collection, &[("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")], b"")

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::{DecodeError, autoscaling, cbor, json, proto, yaml};
 use crate::meta::{Meta as _, split_api_version};
 use crate::schema::{self, Kind};
-use crate::{SecretBytes, Value};
+use crate::{SecretBytes, Value, defaults};
 
 /// The encoding of a stored object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,8 +76,16 @@ pub fn decode(kind: &'static Kind, stored: &[u8]) -> Result<Value, DecodeError> 
             (tables, json::retype(tables.message, &tree)?.object)
         }
     };
-    object.set_type(&tables.api_version(), tables.kind);
+    set_types(tables, &mut object);
     Ok(if tables.version == kind.version { object } else { autoscaling::to_v2(&object) })
+}
+
+/// Sets the `apiVersion` and `kind` of a decoded object, and of the objects in it that have them.
+pub(super) fn set_types(kind: &'static Kind, object: &mut Value) {
+    object.set_type(&kind.api_version(), kind.kind);
+    if let Some(spec) = object.as_object_mut().and_then(|it| it.get_mut("spec")?.as_object_mut()) {
+        defaults::type_claim_templates(spec);
+    }
 }
 
 /// Decodes a stored object of any kind, in the version in which it is stored.

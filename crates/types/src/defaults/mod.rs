@@ -39,6 +39,20 @@ pub fn apply(message: &'static Message, object: &mut Value) {
     }
 }
 
+/// The field of a StatefulSet's spec whose items upstream always shows with [`CLAIM_TYPE`], which protobuf does not
+/// store.
+pub(crate) const CLAIM_TEMPLATES: &str = "volumeClaimTemplates";
+/// The `apiVersion` and `kind` of those items.
+pub(crate) const CLAIM_TYPE: (&str, &str) = ("v1", "PersistentVolumeClaim");
+
+/// Gives the [`CLAIM_TEMPLATES`] in `spec` their type, if it has any.
+pub(crate) fn type_claim_templates(spec: &mut Map) {
+    for claim in items_mut(spec, CLAIM_TEMPLATES) {
+        claim.insert("apiVersion".to_owned(), CLAIM_TYPE.0.into());
+        claim.insert("kind".to_owned(), CLAIM_TYPE.1.into());
+    }
+}
+
 /// Applies the default that a `+default` comment in upstream's Go source declares for a field, if there is one.
 fn apply_marker_default(field: &Field, members: &mut Map) {
     let value = match field.patch.default {

@@ -140,10 +140,7 @@ fn stateful_set(spec: &mut Map) {
     }
     set_absent(spec, "replicas", 1);
     set_absent(spec, "revisionHistoryLimit", 10);
-    for claim in super::items_mut(spec, "volumeClaimTemplates") {
-        set_default(claim, "kind", "PersistentVolumeClaim");
-        set_default(claim, "apiVersion", "v1");
-    }
+    super::type_claim_templates(spec);
 }
 
 fn job(members: &mut Map) {

@@ -31,7 +31,7 @@ fn source(golden: &Golden) -> Source<'_> {
 #[test]
 fn json_equals_decode_and_encode() {
     for golden in stored() {
-        let mut object = proto::decode_enveloped(&golden.envelope, None).expect("valid");
+        let mut object = coffer_types::codec::stored::decode(golden.kind, &golden.envelope).expect("valid");
         object.set_meta_str("resourceVersion", &REVISION.to_string());
         let expected = text(|out| json::encode(golden.kind.message, &object, out));
         let actual = text(|out| source(golden).to_json(Part::Whole, true, out).expect("valid"));

@@ -5,6 +5,7 @@ use crate::codec::proto::{self, IntOrText, MAGIC};
 use crate::codec::times;
 use crate::codec::wire::{Payload, Reader, varint};
 use crate::codec::{DecodeError, json, text};
+use crate::defaults::{CLAIM_TEMPLATES, CLAIM_TYPE};
 use crate::schema::{Field, Message, Shape, Type, Union};
 
 type Result<T> = std::result::Result<T, DecodeError>;
@@ -57,6 +58,18 @@ impl<'a> Writer<'a> {
     ) -> Result<()> {
         // An object before this one may have ended in an error.
         self.slots.clear();
+        self.typed(message, bytes, type_meta, Scope { depth: 0, revision: Some(revision), only }, out)
+    }
+
+    /// Appends the JSON of a message, which starts with the `apiVersion` and `kind` in `type_meta`.
+    fn typed(
+        &mut self,
+        message: &'static Message,
+        bytes: &'a [u8],
+        type_meta: Option<(&str, &str)>,
+        scope: Scope<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
         out.push(b'{');
         let mut first = true;
         if let Some((api_version, kind)) = type_meta {
@@ -66,7 +79,6 @@ impl<'a> Writer<'a> {
             text::quote(out, api_version.as_bytes());
             first = false;
         }
-        let scope = Scope { depth: 0, revision: Some(revision), only };
         self.fields(message, bytes, &mut first, scope, out)?;
         out.push(b'}');
         Ok(())
@@ -240,6 +252,23 @@ impl<'a> Writer<'a> {
             _ if last.is_none() => {
                 key(field, first, out);
                 out.extend_from_slice(b"null");
+                Ok(())
+            }
+            Shape::List(Type::Message(claim)) if field.json == CLAIM_TEMPLATES => {
+                key(field, first, out);
+                out.push(b'[');
+                let mut is_first_claim = true;
+                for index in range {
+                    comma(&mut is_first_claim, out);
+                    self.typed(
+                        claim,
+                        single(&self.slots[index..=index])?,
+                        Some(CLAIM_TYPE),
+                        scope.inner(),
+                        out,
+                    )?;
+                }
+                out.push(b']');
                 Ok(())
             }
             Shape::List(kind) => {

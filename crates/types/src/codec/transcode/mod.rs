@@ -126,7 +126,7 @@ impl<'a> Source<'a> {
                 Ok((metadata_kind.message, object))
             }
             _ => {
-                object.set_type(&kind.api_version(), kind.kind);
+                super::stored::set_types(kind, &mut object);
                 Ok((kind.message, object))
             }
         }

@@ -17,7 +17,7 @@ use serde_json::Value as Json;
 
 use crate::engine::Engine;
 use crate::owner::Owner;
-use crate::server::is_server;
+use crate::server::server_port;
 
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 const CLUSTERS: Resource = Resource::namespaced("postgresql.cnpg.io", "v1", "clusters", "Cluster");
@@ -181,39 +181,45 @@ impl Application {
         if self.services.contains_key(name) { format!("{name}.{}.svc", self.namespace()) } else { host }
     }
 
-    /// The consumers that run a server of `engine` with the value of `key`.
-    pub(super) fn servers(&self, engine: Engine, key: &str) -> impl Iterator<Item = &Consumer> {
+    /// The consumers that run a server of `engine` with the value of `key`, each with the number and name of its port.
+    pub(super) fn servers(
+        &self,
+        engine: Engine,
+        key: &str,
+    ) -> impl Iterator<Item = (&Consumer, (u16, Option<&str>))> {
         let keys = self.keys();
-        let reads_key =
-            move |it: Container<'_>| is_server(&it, engine) && it.keys_read(self.name(), &keys).contains(key);
-        self.consumers.iter().filter(move |it| it.containers().any(&reads_key))
+        self.consumers.iter().filter_map(move |consumer| {
+            let mut readers =
+                consumer.containers().filter(|it| it.keys_read(self.name(), &keys).contains(key));
+            Some((consumer, readers.find_map(|it| server_port(&it, engine))?))
+        })
     }
 
-    /// The Service of the primary among those servers. One with an address is preferred to a headless one.
-    pub(super) fn service_of(&self, engine: Engine, key: &str) -> Option<&str> {
-        let labels =
-            Vec::from_iter(self.servers(engine, key).filter_map(|it| self.pod_labels.get(&it.to_string())));
-        let is_for_server = |spec: &Json| {
-            let selector = spec["selector"].as_object().filter(|it| !it.is_empty());
-            let selects = |labels: &&Json| {
-                selector.is_some_and(|it| it.iter().all(|(name, value)| labels[name] == *value))
+    /// The name and port of the Service of the primary among those servers. One with an address is preferred to a
+    /// headless one.
+    pub(super) fn service_of(&self, engine: Engine, key: &str) -> Option<(&str, u16)> {
+        let port_of = |spec: &Json| {
+            let selector = spec["selector"].as_object().filter(|it| !it.is_empty())?;
+            let is_selected = |labels: &Json| selector.iter().all(|(name, value)| labels[name] == *value);
+            let mut servers = self.servers(engine, key);
+            let (_, (number, name)) =
+                servers.find(|(it, _)| self.pod_labels.get(&it.to_string()).is_some_and(is_selected))?;
+
+            let leads_to_server = |port: &&Json| {
+                let target = port.get("targetPort").unwrap_or(&port["port"]);
+                *target == number || name.is_some_and(|it| *target == it)
             };
-            let mut ports = spec["ports"].as_array().into_iter().flatten();
-            labels.iter().any(selects) && ports.any(|it| it["port"] == engine.default_port())
+            let port = spec["ports"].as_array()?.iter().find(leads_to_server)?["port"].as_u64()?;
+            // The name of a headless Service leads to the pod itself.
+            if spec["clusterIP"] == "None" { Some(number) } else { port.try_into().ok() }
         };
-        let rank = |(name, spec): &(&String, &Json)| {
-            (
-                ["-replica", "-replicas", "-read", "-secondary", "-slave"]
-                    .iter()
-                    .any(|it| name.ends_with(it)),
-                spec["clusterIP"] == "None",
-            )
+        let rank = |(name, _): &(&str, u16)| {
+            let is_replica = ["-replica", "-replicas", "-read", "-secondary", "-slave"]
+                .iter()
+                .any(|it| name.ends_with(it));
+            (is_replica, self.services[*name]["clusterIP"] == "None")
         };
-        self.services
-            .iter()
-            .filter(|(_, spec)| is_for_server(spec))
-            .min_by_key(rank)
-            .map(|(name, _)| name.as_str())
+        self.services.iter().filter_map(|(name, spec)| Some((name.as_str(), port_of(spec)?))).min_by_key(rank)
     }
 
     /// The variables that `container` gets from its manifest and from ConfigMaps.

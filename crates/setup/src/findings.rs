@@ -6,7 +6,7 @@ use coffer_resolver::spec::ExternalSecret;
 use crate::application::Application;
 use crate::method::Method;
 use crate::proposal::{Credential, Proposal};
-use crate::server::{is_server, restart_warning};
+use crate::server::{restart_warning, server_port};
 
 /// A workload that runs the database itself and reads the application's login, so that each rotation would restart it.
 pub(super) struct DatabaseServer {
@@ -62,8 +62,8 @@ impl Findings {
         for consumer in application.consumers.iter().filter(affected) {
             // A workload that runs the database itself is listed apart, because each rotation would restart it.
             let readers = consumer.containers().filter(|it| reads_login(it));
-            let (servers, clients): (Vec<_>, Vec<_>) =
-                readers.partition(|it| engine_of_server.is_some_and(|engine| is_server(it, engine)));
+            let (servers, clients): (Vec<_>, Vec<_>) = readers
+                .partition(|it| engine_of_server.is_some_and(|engine| server_port(it, engine).is_some()));
             if ends_at_once && consumer.is_pod() && !consumer.has_finished() {
                 findings.stranded.push(consumer.to_string());
                 continue;

@@ -114,11 +114,10 @@ impl Login {
 
         // A server that reads the Secret is found by its Service, whatever address its clients have.
         let service = application.service_of(engine, &password_key);
-        let own_service = service
-            .filter(|_| family == Family::Redis)
-            .map(str::to_owned)
-            .or(cluster.map(|it| format!("{}-rw", it.name)));
-        if let Some(name) = service {
+        let redis_service = service.filter(|_| family == Family::Redis);
+        let own_service =
+            redis_service.map(|(name, _)| name.to_owned()).or(cluster.map(|it| format!("{}-rw", it.name)));
+        if let Some((name, _)) = service {
             clues.add(Part::Host, name.to_owned(), Strength::Service, name);
         }
         let host = choices
@@ -126,6 +125,9 @@ impl Login {
             .clone()
             .or(own_service.map(|name| format!("{name}.{}.svc", application.namespace())));
         let host = host.unwrap_or_else(|| application.qualified(clues.required(Part::Host, questions)));
+
+        let service = service.filter(|(name, _)| host == format!("{name}.{}.svc", application.namespace()));
+        let port = choices.port.or(service.map(|(_, port)| port)).or(port);
 
         let user = choices.user.clone().unwrap_or_else(|| match family {
             Family::Redis => {

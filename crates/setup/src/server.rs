@@ -9,15 +9,26 @@ const REDIS_IMAGES: [&str; 4] = ["redis", "valkey", "keydb", "dragonfly"];
 /// Words in the image of a pooler, proxy or client, which can also have the server's name, as `percona-pgbouncer` does.
 const CLIENT_IMAGES: [&str; 9] =
     ["bouncer", "pool", "pgcat", "odyssey", "proxy", "router", "maxscale", "exporter", "client"];
+/// The images that have nothing but a server and its tools.
+const PLAIN_IMAGES: [&str; 6] = ["postgres", "postgresql", "mysql", "mariadb", "redis", "valkey"];
+/// The port of Redis Sentinel, which runs from the server's image.
+const SENTINEL_PORT: u16 = 26379;
 
-/// Whether `container` runs a server of `engine`. Both its image and its port must say so, because clients use such
-/// images too, and poolers listen on that port.
-pub(super) fn is_server(container: &Container<'_>, engine: Engine) -> bool {
+/// The number and the name of the port on which `container` runs a server of `engine`. Both its image and a port must
+/// say so, because clients use such images too, and poolers listen on the usual port. Only a plain image may use
+/// another one.
+pub(super) fn server_port<'a>(container: &Container<'a>, engine: Engine) -> Option<(u16, Option<&'a str>)> {
     let image = container.image().rsplit('/').next().unwrap_or_default();
     let names: &[&str] = if engine == Engine::Redis { &REDIS_IMAGES } else { &SQL_IMAGES };
-    container.has_port(engine.default_port())
-        && names.iter().any(|it| image.contains(it))
-        && !CLIENT_IMAGES.iter().any(|it| image.contains(it))
+    if !names.iter().any(|it| image.contains(it)) || CLIENT_IMAGES.iter().any(|it| image.contains(it)) {
+        return None;
+    }
+
+    let name = image.split([':', '@']).next().unwrap_or_default();
+    let is_plain =
+        PLAIN_IMAGES.contains(&name) && name.starts_with("postgres") == (engine == Engine::Postgresql);
+    let usual = container.ports().find(|(number, _)| *number == engine.default_port());
+    usual.or_else(|| container.ports().find(|(number, _)| is_plain && *number != SENTINEL_PORT))
 }
 
 /// Says what a rotation does to a `server` that takes its password from the Secret when it starts.

@@ -629,6 +629,35 @@ fn a_redis_server_that_reads_the_secret_is_found_by_its_service() {
 }
 
 #[test]
+fn a_server_is_found_on_any_port_but_a_tool_is_not() {
+    for (image, port, target, expected) in [
+        ("redis:8", 7000, json!(7000), Some(6380)),
+        ("redis:8", 7000, json!("main"), Some(6380)),
+        ("bitnami/redis@sha256:00", 6379, json!(6379), Some(6380)),
+        ("redis:8", 26379, json!(26379), None),
+        ("redis/redisinsight:2", 5540, json!(5540), None),
+    ] {
+        let mut container = env(&[("REDIS_PASSWORD", "key:password")]);
+        (container["image"], container["ports"]) =
+            (image.into(), json!([{"containerPort": port, "name": "main"}]));
+        let mut server = workload("StatefulSet", "cache", container);
+        server["spec"]["template"]["metadata"] = json!({"labels": {"app": "cache"}});
+        let mut application = application(&[("password", PASSWORD)], &[server]);
+        let ports = json!([{"port": 9121}, {"port": 6380, "targetPort": target}]);
+        application
+            .services
+            .insert("cache".to_owned(), json!({"selector": {"app": "cache"}, "ports": ports}));
+
+        let check = Proposal::new(&application, &flags(""))
+            .ok()
+            .map(|it| it.external_secret["metadata"]["annotations"]["coffer.dev/check-login"].clone());
+        let expected = expected
+            .map(|it| format!("redis://cache.ns.svc:{it} after-delivery password-key=password").into());
+        assert_eq!(check, expected, "{image} {port}");
+    }
+}
+
+#[test]
 fn an_administrator_changes_its_own_password_at_the_server_of_its_database_login() {
     let mut application = application(&[("password", PASSWORD), ("username", "coffer")], &[]);
     let tls = json!({"mode": "verify-ca", "caBundle": "Q0E="});

@@ -149,9 +149,12 @@ impl<'a> Container<'a> {
         self.spec.image
     }
 
-    /// Whether the container declares `port` in its `ports`.
-    pub fn has_port(&self, port: u16) -> bool {
-        self.spec.ports.iter().any(|it| it["containerPort"] == port)
+    /// Returns the number and the name of each port that the container declares.
+    pub fn ports(&self) -> impl Iterator<Item = (u16, Option<&'a str>)> + use<'a> {
+        self.spec
+            .ports
+            .iter()
+            .filter_map(|it| Some((it["containerPort"].as_u64()?.try_into().ok()?, it["name"].as_str())))
     }
 
     /// Returns the variables in the container's `env` by name. Of two with the same name, the later one counts.

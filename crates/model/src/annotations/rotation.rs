@@ -256,6 +256,9 @@ pub struct Generation {
     /// once.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cut_over: bool,
+    /// Whether the server has rejected this generation's login, while it accepted that of a later one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rejected: bool,
     /// Set while a server that takes these values from the target has not accepted them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unaccepted: Option<Unaccepted>,
@@ -430,6 +433,10 @@ pub struct Rotation {
     /// The GeneratorStates that have ended since the last delivery without the server's confirmation.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed: BTreeSet<String>,
+    /// The generations in [`REVOKE`] that have ended without a revocation, because their only secret was a password
+    /// that the server now rejects.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub ended_leaks: BTreeSet<u64>,
     /// The number of the last generation that was proven to be the only one in use, or 0.
     pub verified: u64,
     /// The number of the last generation that was current while the ExternalSecret had [`RETIRE`], or 0.
@@ -499,6 +506,7 @@ impl Rotation {
         }
         self.restarted.clear();
         self.revocations.clear();
+        self.ended_leaks.clear();
         self
     }
 

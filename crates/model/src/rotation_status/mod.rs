@@ -160,7 +160,7 @@ impl Status {
             reason: if reason == Reason::Rotated { String::new() } else { format!("{reason:?}") },
             secret: owner.target.clone(),
             stage: if stage == Stage::Finished { "Done".to_owned() } else { format!("{stage:?}") },
-            valid: credentials.len(),
+            valid: record.generations.iter().filter(may_be_valid).filter(|it| !it.rejected).count(),
             last: record.current().and_then(Generation::created),
             next: record.next,
             credentials,

@@ -8,12 +8,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_lang::label_selector::LabelSelector;
 use coffer_model::Labels;
-use coffer_model::secret::SecretMap;
-
+use coffer_model::annotations::rotation;
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Reference;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
+
+use super::ledger::saved::keys_containing;
+use crate::generated::provenance::Provenance;
 
 /// The most holders of an earlier value whose names are stored in a companion or a GeneratorState.
 pub(crate) const MAX_HOLDERS: usize = 20;
@@ -92,6 +96,21 @@ pub struct CutOver {
     pub password: SecretBytes,
     /// Whether every program reads its mounted files again, as `coffer.dev/files-reread` declares.
     pub rereads_files: bool,
+}
+
+impl CutOver {
+    /// The end of the password that `target` has from the generator in `spec.dataFrom[index]` of `object`. `None` if the
+    /// target does not show that password.
+    pub fn of_generated(object: &ExternalSecret, index: usize, target: &Secret) -> Option<Self> {
+        let (mut values, _) = Provenance::of(target, object)?.recover_at(&index.to_string(), target)?;
+        let password = values.remove("password")?;
+        Some(Self {
+            secret: object.target(),
+            keys: keys_containing(&target.data, &password),
+            password,
+            rereads_files: rotation::rereads_files(&object.annotations),
+        })
+    }
 }
 
 impl Inquiry {

@@ -125,7 +125,7 @@ impl Rotator<'_> {
             next_check = Box::pin(check).await.map_err(Failure::Transient)?.or(next_check);
         }
 
-        Box::pin(owner.erase_rejected_leak(&companion, &stored)).await;
+        Box::pin(owner.note_rejected_leaks(&mut companion, &stored)).await;
 
         // Read the GeneratorStates, and mark those whose credentials the target has or may have had as delivered.
         let undone = target.as_ref().and_then(|it| companion.undone(it)).cloned();
@@ -185,6 +185,7 @@ impl Rotator<'_> {
             policy,
             stored: &stored,
             named: target_credentials,
+            has_target: target.is_some(),
             is_delivered,
             is_isolated,
             has_two_slots,

@@ -22,7 +22,7 @@ use crate::credential::act::in_place::{self, PasswordChange, Resumed};
 use crate::credential::act::issue::Delivery;
 use crate::credential::act::searches::UNCOVERED;
 use crate::credential::holders::CutOver;
-use crate::credential::ledger::saved::contains;
+use crate::credential::ledger::saved::keys_containing;
 use crate::credential::observe::hand_made::replaced_login;
 use crate::credential::observe::login::Probe;
 use crate::generated::writer;
@@ -225,10 +225,7 @@ fn keys_with_password(
         ));
     }
 
-    let has_password = |(key, value): &(&String, &SecretBytes)| {
-        contains(&[((*key).clone(), (*value).clone())].into(), password)
-    };
-    let keys = Vec::from_iter(wanted.data.iter().filter(has_password).map(|(key, _)| key.clone()));
+    let keys = keys_containing(&wanted.data, password);
     if keys.is_empty() {
         return Err(
             "no key of the target would get the new password, so none was set. Add it to the template"

@@ -51,8 +51,16 @@ impl Owner<'_> {
 
         let outcome = self.try_login(&setting, companion, current).await;
         if outcome == Outcome::Accepted {
+            let mut is_rejected = false;
+            if let Some(replaced) = companion.record.previous().last() {
+                is_rejected =
+                    matches!(self.try_login(&setting, companion, replaced).await, Outcome::Rejected(_));
+            }
             self.record_cut_over(companion, target).await?;
             companion.record.halt.clear();
+            if let [.., replaced, _] = companion.record.generations.as_mut_slice() {
+                replaced.rejected = is_rejected;
+            }
             if let Some(current) = companion.record.generations.last_mut() {
                 (current.unaccepted, current.logged_in, current.failed) = (None, true, false);
             }

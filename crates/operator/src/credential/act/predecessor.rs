@@ -5,17 +5,19 @@ use std::collections::HashMap;
 
 use coffer_model::annotations::login::Checked;
 use coffer_model::annotations::rotation::{Generation, Rotation};
-use coffer_model::secret::Secret;
+use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::login::Outcome;
 use coffer_resolver::managed;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
+use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 
 use super::revoke;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::{Owner, check_interval};
+use crate::credential::ledger::saved::keys_containing;
 use crate::credential::observe::login::{LoginContext, Setting};
 use crate::credential::plan::predecessor::{CheckResult, Checks, are_accepted, relied_on};
 
@@ -56,30 +58,38 @@ impl Owner<'_> {
         // A client gains nothing from a login that the server rejects.
         for generation in companion.record.generations.iter_mut().filter(|it| it.number == number) {
             generation.clients.clear();
+            generation.rejected = true;
         }
         let text = format!("the server rejects generation {number}, so all its holders restart at once");
         self.event(Severity::Warning, "PredecessorRejected", text);
         Ok(None)
     }
 
-    /// Erases from the target's copies the leaked passwords of `coffer.dev/check-login` that the server rejects, when a
-    /// cut-over shows that it has begun to. `stored` is the record before this step.
-    pub(crate) async fn erase_rejected_leak(&self, companion: &Companion, stored: &Rotation) {
+    /// When a cut-over begins, finds the leaked passwords of `coffer.dev/check-login` that the server rejects. They are
+    /// erased from the target's copies, and a generation without another secret has ended. `stored` is the record
+    /// before this step.
+    pub(crate) async fn note_rejected_leaks(&self, companion: &mut Companion, stored: &Rotation) {
         let cut_over = |record: &Rotation| record.current().filter(|it| it.cut_over).map(|it| it.number);
         let record = &companion.record;
         let is_new = cut_over(record).is_some() && cut_over(record) != cut_over(stored);
         let Some(setting) = Setting::of(self.object).ok().flatten().filter(|_| is_new) else { return };
 
+        let mut ended = Vec::new();
         for generation in record.previous().iter().filter(|it| self.policy.has_leaked(it)) {
-            if let Some(values) = companion.values(generation)
+            if let Some((values, current)) = companion.values(generation).zip(companion.current_values())
                 && let Ok(login) = setting.login(values)
                 && let outcome = setting.try_login(&login, &LoginContext::new(self.shared, self.object)).await
                 && matches!(outcome, Outcome::Rejected(_))
             {
-                let password = std::iter::once(&login.credential.password);
-                revoke::erase_copies(self.shared, &self.object.target(), password).await;
+                let password = &login.credential.password;
+                revoke::erase_copies(self.shared, &self.object.target(), std::iter::once(password)).await;
+                // A value that a store delivers unchanged can be a secret too.
+                if !self.spec.reads_stores() && differs_only_in(password, values, current) {
+                    ended.push(generation.number);
+                }
             }
         }
+        companion.record.ended_leaks.extend(ended);
     }
 
     /// Logs in with the current generation and then with the earlier one. A missing database or a server's rule rejects
@@ -116,4 +126,10 @@ impl Owner<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether each value of `earlier` that `current` has replaced contains `password`.
+fn differs_only_in(password: &SecretBytes, earlier: &SecretMap, current: &SecretMap) -> bool {
+    let with_password = keys_containing(earlier, password);
+    earlier.iter().all(|(key, value)| current.get(key) == Some(value) || with_password.contains(key))
 }

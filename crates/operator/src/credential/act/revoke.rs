@@ -14,7 +14,7 @@ use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::{Destination, Note, Progress};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
-use crate::credential::ledger::{self, Edit};
+use crate::credential::ledger::{self, Edit, ended};
 use crate::credential::observe::identity;
 use crate::credential::observe::sessions::IssuedLogin;
 use crate::credential::plan::revocation::{Attempt, Evidence};
@@ -181,7 +181,8 @@ pub(crate) async fn erase_copies<'a>(
 /// Logs in with the revoked `values` to see whether they have stopped working.
 ///
 /// A service can reject every token, so a rejection counts only if the same check accepts the successor. Without a
-/// successor, it counts if the check accepted these values before the request (`has_passed`).
+/// successor, it counts if the check accepted these values before the request (`has_passed`), or the target's values
+/// at a cut-over.
 async fn confirm(
     stored: &StoredState<'_>,
     resolved: &Resolved,
@@ -198,7 +199,7 @@ async fn confirm(
 
     let check_works = match successor(stored, resolved).await? {
         Some(values) => check(resolved, &values, context).await == Outcome::Accepted,
-        None => has_passed,
+        None => has_passed || ended::was_rejected(stored).await?,
     };
     Ok(if check_works {
         Evidence::Refused

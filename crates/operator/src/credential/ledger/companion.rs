@@ -234,6 +234,7 @@ impl Companion {
             replaced.replaced = Some(new.delivered);
             replaced.interrupted = was_rolling;
             replaced.fate = Fate::Kept;
+            replaced.rejected = new.cut_over;
             replaced.failed |= new.restores.is_some();
         }
 

@@ -82,6 +82,19 @@ pub(crate) async fn note_unconfirmed(stored: &StoredState<'_>) -> Result<(), Api
     edit(stored, |_, record, _| record.unconfirmed.extend([stored.key.name.clone()])).await
 }
 
+/// Whether a companion records that the server has rejected the credential's generation at a cut-over.
+pub(crate) async fn was_rejected(stored: &StoredState<'_>) -> Result<bool, ApiError> {
+    for writer in stored.writers().await {
+        let key = stored.sibling_key(&rotation::companion(&writer.key.name));
+        let companion = stored.shared.api.get::<Secret>(&SECRETS, &key).await?;
+        let record = companion.and_then(|it| Rotation::of(&it.metadata)).unwrap_or_default();
+        if record.previous().iter().any(|it| it.rejected && it.states.contains(&stored.key.name)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Applies `change` to the companion of each ExternalSecret that has issued the credential or writes its destination.
 async fn edit(
     stored: &StoredState<'_>,

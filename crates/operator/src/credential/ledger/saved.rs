@@ -64,6 +64,12 @@ pub(crate) fn contains(data: &SecretMap, value: &SecretBytes) -> bool {
     !value.is_empty() && data.values().any(|text| has_value(text.expose()) || has_encoded(text.expose()))
 }
 
+/// The keys of `data` whose values contain `value`, in the sense of [`contains`].
+pub(crate) fn keys_containing(data: &SecretMap, value: &SecretBytes) -> Vec<String> {
+    let has_value = |key: &&String| contains(&[((*key).clone(), data[*key].clone())].into(), value);
+    data.keys().filter(has_value).cloned().collect()
+}
+
 fn percent_decoded(text: &[u8]) -> Vec<u8> {
     let mut parts = text.split(|it| *it == b'%');
     let mut decoded = Vec::with_capacity(text.len());

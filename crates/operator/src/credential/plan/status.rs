@@ -82,6 +82,11 @@ fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
         return Some(Shortfall::StillDelivered);
     }
 
+    let has_ended = |number: &u64| record.ended_leaks.contains(number) && current.restores != Some(*number);
+    if !generations.is_empty() && generations.iter().all(has_ended) && record.hand_made.is_none() {
+        return None;
+    }
+
     let generated = current.credentials().unwrap_or_default();
     let mut in_target = current.states.iter().filter(|name| states.contains(name));
     if current.credentials().is_some() && in_target.any(|name| generated.states().all(|it| it != name)) {

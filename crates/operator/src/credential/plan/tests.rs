@@ -73,6 +73,7 @@ fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
         policy: &Policy::default(),
         stored: &ledger.companion.record,
         named: Some(&Default::default()),
+        has_target: true,
         is_delivered: true,
         is_isolated: false,
         has_two_slots: false,

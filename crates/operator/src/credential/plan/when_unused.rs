@@ -14,7 +14,7 @@ use coffer_model::annotations::rotation::{
     ConsumerWarning, Fate, Generation, HolderName, KEEP_FOR, RETIRE_AFTER, Rotation, Stage,
 };
 use coffer_resolver::login_keys::Acknowledged;
-use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_types::time::{Timestamp, rfc3339};
 
 use super::failing::{self, Failing};
@@ -49,6 +49,8 @@ pub(crate) struct RotationFacts<'a> {
     pub(crate) stored: &'a Rotation,
     /// The credentials that the target names. Without that annotation, it may have any.
     pub(crate) named: Option<&'a Credentials>,
+    /// Whether the target exists.
+    pub(crate) has_target: bool,
     /// Whether the target has the values of the last generation.
     pub(crate) is_delivered: bool,
     pub(crate) is_isolated: bool,
@@ -177,7 +179,14 @@ pub(super) fn advance<'a>(
     keep::date_generations(record, facts.policy, now);
     if record.generations.is_empty() || !facts.is_delivered {
         record.stage = Stage::Delivering;
-        record.obstacle = format!("Secret {} does not have the values of the last refresh", record.target);
+        record.stuck = !facts.has_target && facts.spec.target.creation == CreationPolicy::Merge;
+        let lack = match record.stuck {
+            true => {
+                "does not exist, and the creationPolicy is Merge. Create it, and the operator adds its keys"
+            }
+            false => "does not have the values of the last refresh",
+        };
+        record.obstacle = format!("Secret {} {lack}", record.target);
         return Vec::new();
     }
 
@@ -251,6 +260,7 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
 
     // A delivery ends the report of an abandoned credential, unless that one has leaked.
     record.unconfirmed.extend(facts.stored.unconfirmed.intersection(&facts.policy.leaked).cloned());
+    record.ended_leaks.retain(|number| facts.policy.leaked_generations.contains(number));
     if let [first] = record.generations.as_mut_slice()
         && first.number == 1
         && facts.spec.has_generators()

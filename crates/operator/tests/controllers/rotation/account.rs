@@ -250,6 +250,29 @@ async fn an_undo_sets_the_earlier_password_again() {
         site.record().obstacle,
         site.world.events(NAME)
     );
+    assert_eq!(site.condition(), "Ready Rotated");
+}
+
+#[tokio::test]
+async fn a_password_that_has_ended_does_not_count_as_valid() {
+    let mut site = Site::with_account(0);
+    site.start().await;
+    site.pass(1).await;
+    let status = site.world.api.get("rotations", "ns", NAME).unwrap()["status"].take();
+    assert_eq!((&status["credentials"][0]["state"], &status["valid"]), (&json!("kept"), &json!(1)));
+}
+
+#[tokio::test]
+async fn a_deleted_target_stalls_the_rotation_until_it_is_created_again() {
+    let site = Site::taken_over().await;
+    site.world.api.delete_object(SECRETS, "ns", NAME);
+    site.pass(300).await;
+    assert_eq!(site.condition(), "Stalled Blocked");
+    assert!(site.record().obstacle.contains("does not exist"), "{}", site.record().obstacle);
+
+    site.world.api.put(SECRETS, "ns", NAME, json!({}));
+    site.pass(300).await;
+    assert!(site.has_settled(), "{} {}", site.message(), site.record().obstacle);
 }
 
 #[tokio::test]

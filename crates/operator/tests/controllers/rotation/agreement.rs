@@ -42,7 +42,7 @@ impl Site {
     }
 
     /// Returns what `coffer rotate` would cover with an ordinary or an emergency request.
-    fn coverage(&self, is_emergency: bool) -> Coverage {
+    pub(super) fn coverage(&self, is_emergency: bool) -> Coverage {
         let states = self.generator_states();
         let emergency = is_emergency.then_some(states.as_slice());
         Coverage::of_rotation(&self.object(), self.secret(NAME).as_ref(), Some(&self.record()), emergency)
@@ -51,7 +51,7 @@ impl Site {
 
     /// Sends a request as `coffer rotate` does, with `--wait` if `waits` is set, and returns the follower of
     /// its outcome.
-    fn send(&self, coverage: &Coverage, waits: bool) -> Follower {
+    pub(super) fn send(&self, coverage: &Coverage, waits: bool) -> Follower {
         let follower = Follower::of_request(&self.object(), Some(&self.record()), coverage, waits);
         match coverage.restores {
             Some(number) => self.undo(number),
@@ -75,7 +75,7 @@ impl Site {
     }
 
     /// Polls the records once a second, as `coffer rotate` does, until the follower has an outcome.
-    async fn outcome(&self, follower: &mut Follower) -> Outcome {
+    pub(super) async fn outcome(&self, follower: &mut Follower) -> Outcome {
         for _ in 0..900 {
             self.pass(1).await;
             if follower.awaits_revocations() {

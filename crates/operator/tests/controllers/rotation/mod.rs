@@ -5,6 +5,7 @@
 //! second lease, that the first two are valid, and that workloads are being restarted.
 
 pub(crate) mod account;
+mod after_delivery;
 mod agreement;
 mod annotation;
 pub(crate) mod clients;

@@ -63,9 +63,9 @@ fn delivery_steps(plan: &Plan) -> Vec<String> {
     }
     steps.extend(coverage.generators.iter().map(|it| format!("replace the values of {it}")));
     if plan.untested.is_none() && coverage.restores.is_none() {
-        if plan.consumers.is_in_place {
+        if plan.consumers.in_place.is_some() {
             if !coverage.emergency {
-                steps.push("wait while a holder could not restart at once".to_owned());
+                steps.push("wait if a holder could not restart at once by then".to_owned());
             }
             steps.push(
                 "set the new password, which ends the present one: logins fail until the restarts".to_owned(),
@@ -114,7 +114,7 @@ fn restart_steps(plan: &Plan) -> Vec<String> {
 fn revocation_steps(plan: &Plan) -> Vec<String> {
     let coverage = &plan.coverage;
     let mut steps = Vec::new();
-    if plan.consumers.is_in_place {
+    if plan.consumers.in_place.is_some() {
         return steps;
     }
     if coverage.revokes.is_empty() {
@@ -313,7 +313,7 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
     if rotation.generations.is_empty() {
         return String::new();
     }
-    let is_valid = |generation: &Generation| state(rotation, generation) != Fate::Revoked.name();
+    let is_valid = |it: &Generation| !it.rejected && state(rotation, it) != Fate::Revoked.name();
     let has_limits = rotation.generations.iter().any(|it| it.limit.is_some() && is_valid(it));
 
     let mut rows = vec![Vec::from(["GENERATION", "STATE", "AGE", "EXPIRES"].map(str::to_owned))];
@@ -351,6 +351,7 @@ fn state(rotation: &Rotation, generation: &Generation) -> &'static str {
     let states = &generation.states;
     match generation.fate {
         _ if states.iter().any(|it| rotation.unconfirmed.contains(it)) => "maybe valid",
+        Fate::Kept | Fate::Unused if generation.rejected => "rejected",
         Fate::Unused => "not revoked",
         // The record's fate changes to Revoked only after the GeneratorStates are deleted.
         Fate::Retiring if !states.is_empty() && states.iter().all(|it| generation.revoked.contains(it)) => {
@@ -445,7 +446,7 @@ pub(crate) fn at_rest(rotation: &Rotation, note: &str, now: Timestamp) -> String
 /// Says how long each earlier generation that Coffer keeps stays valid. Each line starts with a newline.
 fn kept_generations(rotation: &Rotation) -> String {
     let mut text = String::new();
-    for generation in rotation.previous().iter().filter(|it| it.fate == Fate::Kept) {
+    for generation in rotation.previous().iter().filter(|it| it.fate == Fate::Kept && !it.rejected) {
         if let Some(end) = generation.kept_until.filter(|_| generation.has_original) {
             text += &format!(
                 "\nThe password of generation {} still works. Coffer revokes it after {}, if nobody holds it.",
@@ -635,6 +636,17 @@ mod tests {
 
         assert!(text.contains("EXPIRES\n") && text.contains("an earlier value: ConfigMap/old\n"), "{text}");
         assert_eq!(text.matches("ConfigMap/old").count(), 1, "{text}");
+    }
+
+    #[test]
+    fn a_password_that_the_server_rejects_is_not_shown_as_valid() {
+        for fate in ["kept", "unused"] {
+            let first =
+                json!({"number": 1, "fate": fate, "rejected": true, "keptUntil": "2027-01-02T00:00:00Z"});
+            let generations = json!([first, {"number": 2, "cutOver": true}]);
+            let text = report_on(json!({"stage": "rolling", "generations": generations}), &Notes::default());
+            assert!(text.contains("rejected") && !text.contains("stays valid"), "{text}");
+        }
     }
 
     #[test]

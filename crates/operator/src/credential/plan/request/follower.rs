@@ -384,6 +384,7 @@ impl Follower {
 
         let is_finished = rotation.stage == Stage::Finished;
         let is_unchanged = receipt.outcome == RequestOutcome::Unchanged;
+        let awaits_server = current.unaccepted.is_some() && !rotation.stuck && rotation.halt.is_empty();
         let is_in_a_generation =
             |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
 
@@ -405,6 +406,8 @@ impl Follower {
                 Outcome::LeaseUnrecorded
             }
             Request::Rotation(sent) if !sent.unrevoked.is_empty() => return None,
+            // A server that takes its password from the target is about to end the leaked one.
+            Request::Rotation(_) if status.shortfall().is_some() && awaits_server => return None,
 
             // There is no new value to follow: the refresh has changed nothing, or the last change was an undo or the
             // first delivery.

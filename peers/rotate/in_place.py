@@ -2,13 +2,14 @@
 
 import base64
 import re
+import subprocess
 import time
 
 from databases import MANAGER, Server
 from processes import until
 from relay import Relay
 from takeover import Application
-from team import GENERATOR, Team
+from team import COFFER, GENERATOR, Team
 
 LOGINS = 20
 
@@ -73,7 +74,7 @@ def survive(team: Team, earlier: dict[str, str]) -> tuple[dict[str, str], int]:
 
 
 def fixed_user(api: str, server: Server) -> None:
-    """`coffer setup --in-place` keeps the name in each form of the login, and an undo sets the earlier password again."""
+    """`coffer setup --in-place` keeps the name in each form of the login, and a dry run names what would keep the password."""
     with Application(api, server, "inplace") as team:
         team.create("Secret", "db", stringData=team.values())
         manifests, advice = team.set_up("secret/db", "--in-place")
@@ -82,6 +83,11 @@ def fixed_user(api: str, server: Server) -> None:
         team.rotate("--status", "--after-generation=1", "--wait")
         first = team.delivered()
         assert first["username"] == team.role and team.accepts(first) and not team.accepts(team.original)
+
+        team.hold(first)
+        assert "Secret/copy has a copy that nothing updates" in team.rotate("--dry-run", code=1)
+        team.send("DELETE", "Secret", "copy")
+        team.rotate("--dry-run")
 
         team.rotate("--wait")
         second = team.delivered()
@@ -140,6 +146,9 @@ def busy_administrator(api: str, server: Server) -> None:
         earlier, log_start = logins(), len(server.log.read_text(errors="replace"))
         team.apply(team.set_up("secret/admin")[0].replace("keep-for: 24h", "keep-for: 1s"))
         until("the takeover", lambda: have_rotated(earlier[:1]))
+
+        command = [COFFER, "rotate", "es/admin", "-n", team.name, "--emergency", "--dry-run"]
+        assert "every holder: none was found" in (plan := subprocess.check_output(command, text=True)), plan
 
         earlier = logins()
         for name in [*names[: LOGINS // 2], "admin", *names[LOGINS // 2 :]]:

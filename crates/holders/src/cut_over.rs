@@ -9,38 +9,53 @@ use coffer_types::terminal::printable;
 
 use crate::{Tracer, findings, searching};
 
-/// Describes a holder of the password that would not get a new one: a pod that cannot be restarted now, a copy that
-/// nothing updates, or an object whose controller may have read it.
-pub(crate) async fn obstacle(tracer: &Tracer, cut_over: &CutOver) -> Option<String> {
-    let CutOver { secret, keys, password, rereads_files } = cut_over;
-    let mut options = searching(tracer.options_in(&secret.namespace), &secret.name, *rereads_files);
-    let restarts = options.for_restarts();
-    if let Some(why) =
-        coffer_restart::obstacle_to_cut_over(&tracer.client, &restarts, (secret, keys), *rereads_files).await
-    {
-        return Some(printable(&why));
-    }
+/// Why a password cannot end now.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// A pod cannot be restarted now, or nothing updates a copy.
+    Holder(String),
+    /// A list has failed, or the controller of an object may have read the password. A caller with other permissions
+    /// or acknowledgements may not meet this.
+    Doubt(String),
+}
 
-    options.value_search = Some(Arc::new(ValueSearch::new(Vec::new()).ending(vec![password.clone()])));
-    let trace = match tracer.passes.trace(secret.clone(), options).await {
-        Ok(trace) => trace,
-        Err(error) => return Some(format!("its holders are unknown: {}", error.message)),
-    };
-    if trace.hidden_copies.values().any(|it| *it == CopiedValue::Old) {
-        return Some(format!(
-            "another namespace has a copy of it; an administrator finds that with: coffer trace -n {} secret/{} --wait",
-            secret.namespace, secret.name
-        ));
+impl Tracer {
+    /// Finds a holder of the password that would not get a new one, or else a doubt about one.
+    pub async fn obstacle(&self, cut_over: &CutOver) -> Option<Obstacle> {
+        let CutOver { secret, keys, password, rereads_files } = cut_over;
+        let mut options = searching(self.options_in(&secret.namespace), &secret.name, *rereads_files);
+        let restarts = options.for_restarts();
+        match coffer_restart::obstacle_to_cut_over(&self.client, &restarts, (secret, keys), *rereads_files)
+            .await
+        {
+            Ok(None) => {}
+            Ok(Some(why)) => return Some(Obstacle::Holder(printable(&why))),
+            Err(why) => return Some(Obstacle::Doubt(printable(&format!("its pods are unknown: {why}")))),
+        }
+
+        options.value_search = Some(Arc::new(ValueSearch::new(Vec::new()).ending(vec![password.clone()])));
+        let trace = match self.passes.trace(secret.clone(), options).await {
+            Ok(trace) => trace,
+            Err(error) => {
+                return Some(Obstacle::Doubt(format!("its holders are unknown: {}", error.message)));
+            }
+        };
+        if trace.hidden_copies.values().any(|it| *it == CopiedValue::Old) {
+            return Some(Obstacle::Holder(format!(
+                "another namespace has a copy of it; an administrator finds that with: coffer trace -n {} secret/{} --wait",
+                secret.namespace, secret.name
+            )));
+        }
+        findings::holds(&trace).filter_map(|finding| describe(finding, &trace)).min()
     }
-    findings::holds(&trace).find_map(|finding| describe(finding, &trace))
 }
 
 /// Describes `finding` if it would outlast the change. The search has taken the password for an old value.
-fn describe(finding: &Finding, trace: &Trace) -> Option<String> {
+fn describe(finding: &Finding, trace: &Trace) -> Option<Obstacle> {
     let Some(copy) = finding.copy() else {
         let lasts = finding.waiver.is_some()
             || finding.part == Part::Elsewhere && finding.outlook == Outlook::NeedsPerson;
-        return lasts.then(|| findings::with_advice(finding, trace));
+        return lasts.then(|| Obstacle::Doubt(findings::with_advice(finding, trace)));
     };
 
     let object = &copy.object;
@@ -50,8 +65,8 @@ fn describe(finding: &Finding, trace: &Trace) -> Option<String> {
 
     (copy.lacks_value && !is_own && !copy.is_declared).then(|| {
         let name = crate::names::name(object, &trace.namespace);
-        format!(
+        Obstacle::Holder(format!(
             "{name} has a copy that nothing updates. Make it read the Secret, or remove the password from it"
-        )
+        ))
     })
 }

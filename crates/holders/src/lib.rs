@@ -32,6 +32,7 @@ use coffer_trace::{Acknowledgement, FileReads, Isolation, Options, ReferenceTabl
 use coffer_types::time::Clock;
 use kube::Client;
 
+pub use self::cut_over::Obstacle;
 pub use self::findings::failed_lists;
 use self::hidden::Hidden;
 pub use self::names::{hidden_holders, holders};
@@ -92,9 +93,6 @@ impl Tracer {
         let mut options = Options::new(self.clock.clone());
         options.kubelet_sync_period = self.kubelet_sync_period;
         options.acknowledged.clone_from(&self.acknowledged);
-        // Coffer's generators read their administrator's Secret at each request.
-        let generators = OWN_KINDS.iter().map(|(kind, _)| format!("*:{kind}.{OWN_GROUP}/*"));
-        options.acknowledged.extend(generators.filter_map(|it| it.parse().ok()));
         options.reference_table = self.reference_table.clone();
         options.searched_namespaces.clone_from(&self.searched_namespaces);
         // Encryption at rest keeps no credential in use, and the chart's role may not ask about it.
@@ -106,6 +104,9 @@ impl Tracer {
 /// Extends `options` to the thorough search for the Secret named `secret`, after which a current verdict allows a
 /// revocation. `rereads_files` says that programs pick up changes of mounted files without a restart.
 pub fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Options {
+    // Coffer's generators read their administrator's Secret at each request.
+    let generators = OWN_KINDS.iter().map(|(kind, _)| format!("*:{kind}.{OWN_GROUP}/*"));
+    options.acknowledged.extend(generators.filter_map(|it| it.parse().ok()));
     options.follow_copies = true;
     options.probation = coffer_inventory::pod::health::PROBATION;
     options.value_search = Some(Arc::new(ValueSearch::new(Vec::new())));
@@ -124,7 +125,7 @@ fn file_reads(rereads_files: bool) -> FileReads {
 #[async_trait]
 impl Holders for Tracer {
     async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String> {
-        cut_over::obstacle(self, cut_over).await
+        self.obstacle(cut_over).await.map(|(Obstacle::Holder(why) | Obstacle::Doubt(why))| why)
     }
 
     async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool> {

@@ -16,16 +16,17 @@ use crate::options::Options;
 
 /// Describes the first workload that would keep the present value of one of these `keys`. With `rereads_files`, a
 /// mounted file needs no restart.
+///
+/// # Errors
+/// If the pods or their workloads cannot be listed.
 pub async fn obstacle_to_cut_over(
     client: &Client,
     options: &Options,
     (secret, keys): (&ObjectKey, &[String]),
     rereads_files: bool,
-) -> Option<String> {
+) -> Result<Option<String>, String> {
     let inventory = inventory(client, options, &secret.namespace).await;
-    if let Err(why) = complete(&inventory) {
-        return Some(format!("its pods are unknown: {why}"));
-    }
+    complete(&inventory).map_err(|why| why.to_string())?;
 
     let needs_restart = |it: &Use| {
         let has_key = it.takes_any_key() || it.named_keys().any(|(key, _)| keys.contains(&key));
@@ -38,11 +39,9 @@ pub async fn obstacle_to_cut_over(
             && !pod.ignored_secrets.contains(&secret.name)
             && pod.uses.iter().any(needs_restart)
     };
-    inventory
-        .pods
-        .iter()
-        .filter(holds)
-        .find_map(|pod| Some(format!("{} cannot restart now: {}", pod.workload, obstacle(&inventory, pod)?)))
+    let describe =
+        |pod: &Pod| Some(format!("{} cannot restart now: {}", pod.workload, obstacle(&inventory, pod)?));
+    Ok(inventory.pods.iter().filter(holds).find_map(describe))
 }
 
 fn obstacle(inventory: &Inventory, pod: &Pod) -> Option<String> {

@@ -1,11 +1,16 @@
 //! What a dry run says about the workloads that a rotation would break or interrupt.
 
+use std::sync::Arc;
+
+use coffer_holders::{Obstacle, Tracer};
 use coffer_model::annotations::login::REJECTED;
 use coffer_model::annotations::rotation::ConsumerWarning;
 use coffer_model::secret::Secret;
-
+use coffer_operator::holders::CutOver;
+use coffer_operator::presence;
 use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
 use coffer_runtime::api::ApiError;
+use coffer_runtime::clock::SystemClock;
 use coffer_types::terminal::printable;
 use serde::Serialize;
 
@@ -25,9 +30,9 @@ pub(crate) struct Consumers {
     /// Why either list may be incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     consumers_not_checked: Option<String>,
-    /// Whether the new password replaces the only one of its account.
+    /// The index in `dataFrom` of the generator whose new password replaces the only one of its account.
     #[serde(skip)]
-    pub(crate) is_in_place: bool,
+    pub(crate) in_place: Option<usize>,
 }
 
 impl Consumers {
@@ -67,9 +72,10 @@ impl Consumers {
 
         Self {
             password_only: found.iter().map(PasswordOnly::warning).collect(),
-            is_in_place: generators
+            in_place: generators
                 .iter()
-                .any(|it| it.spec["engine"] == "postgresql" && it.spec["user"].is_string()),
+                .find(|it| it.spec["engine"] == "postgresql" && it.spec["user"].is_string())
+                .map(|it| it.index),
             only_pods,
             ..Self::default()
         }
@@ -84,6 +90,28 @@ impl Consumers {
         }
         Err(Failure::problem("the first delivery would wait, because a consumer could not log in with it")
             .next(self.lines().join("\n  ")))
+    }
+
+    /// Fails if the operator would not change the password of `target` in place now, because a holder would keep it.
+    pub(super) async fn require_cut_over(&self, subject: &Subject, target: &Secret) -> Result<(), Failure> {
+        let object = &subject.object;
+        let Some(cut_over) = self.in_place.and_then(|index| CutOver::of_generated(object, index, target))
+        else {
+            return Ok(());
+        };
+
+        let mut tracer = Tracer::new(subject.server.client.clone(), Arc::new(SystemClock::new()));
+        if presence::is_isolated(&subject.api, &object.key.namespace, &subject.clock).await.unwrap_or(true) {
+            tracer.trusted_namespaces = std::iter::empty().collect();
+        }
+        match tracer.obstacle(&cut_over).await {
+            Some(Obstacle::Holder(why)) => Err(Failure::problem(
+                "the rotation would wait, because a new password ends the present one at once",
+            )
+            .next(why)),
+            // The plan names what cannot be searched.
+            Some(Obstacle::Doubt(_)) | None => Ok(()),
+        }
     }
 
     /// Formats a line for each warning about a consumer, and one for what could not be checked.

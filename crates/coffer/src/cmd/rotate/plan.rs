@@ -63,6 +63,7 @@ impl Plan {
             consumers = Consumers::find(subject, target).await;
             if !is_emergency {
                 consumers.require_no_hold(subject, target)?;
+                consumers.require_cut_over(subject, target).await?;
             }
         }
 

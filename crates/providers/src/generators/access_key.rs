@@ -1,6 +1,9 @@
 //! The access keys of a user of AWS IAM, or of a store with the same API.
 //!
 //! A revocation deactivates a key, which a person can reverse. The key is deleted when a new one needs its slot.
+//!
+//! A check asks AWS for the caller's identity, which needs no permission, and another store for its buckets. If that
+//! store denies the request, the key still counts as working, provided that a wrong secret gets another response.
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@
 //! test run, without libFuzzer.
 
 mod cel;
+mod credentials;
 mod dotenv;
 mod objects;
 mod queries;
@@ -29,6 +30,10 @@ pub const TARGETS: &[Target] = &[
     Target { name: "etcd_keys", run: stored::etcd_keys },
     Target { name: "encryption_configuration", run: stored::encryption_configuration },
     Target { name: "dotenv", run: dotenv::file },
+    Target { name: "credential_value", run: credentials::value },
+    Target { name: "certificate", run: credentials::certificate },
+    Target { name: "jwt", run: credentials::jwt },
+    Target { name: "kubeconfig", run: credentials::kubeconfig },
     Target { name: "stored_object", run: objects::stored_object },
     Target { name: "protobuf", run: objects::protobuf },
     Target { name: "json", run: objects::json },

@@ -181,8 +181,9 @@ def main() -> None:
         with ThreadPoolExecutor(12) as pool:
             list(pool.map(partial(fill, cluster.pki, cluster.port), chunks))
         expected = f"{size} Secrets: 0 stale or broken, {len(range(0, size, 10))} possibly stale, 0 unknown"
-        ours, theirs = measure(
+        ours, listed, theirs = measure(
             ([flags.coffer, "trace", "-A"], 1, expected),
+            ([flags.coffer, "credentials", "-A"], 0, "never rotated"),
             ([flags.kubectl, "get", ",".join(kinds), "-A", "-o", "json"], 0, '"kind": "List"'),
         )
         print(f"{f'{size} Secrets and pods':<26}{'kubectl':>10}{'coffer':>10}{'factor':>8}")
@@ -190,6 +191,9 @@ def main() -> None:
         for (what, has_goal), their, our in zip(rows, theirs, ours):
             goal = f"  >= {FACTOR}x {verdict(FACTOR <= their / our)}" if has_goal else ""
             print(f"  {what:<24}{their:>10.2f}{our:>10.2f}{their / our:>8.1f}{goal}", flush=True)
+        for (what, _), base, our in zip(rows, ours, listed):
+            goal = f"{our / base:.2f}x of trace -A  <= 2x {verdict(our <= 2 * base)}"
+            print(f"  {f'credentials -A, {what}':<34}{our:>10.2f}  {goal}", flush=True)
         searches = search_by_value(flags.coffer)
         for what, seconds in searches.items():
             print(f"  {f'{what} (s)':<34}{seconds:>10.2f}", flush=True)

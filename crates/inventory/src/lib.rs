@@ -4,7 +4,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `text`, `words`, `credentials` | text for terminals; what a name suggests; the credentials inside a longer value |
+//! | `text`, `words`, `credentials` | text for terminals; what a name suggests; which values are credentials, and their expiry |
 //! | `kinds`, `object`, `input`, `verdict` | the kinds that are read, objects of any kind, and the results of a check |
 //! | `list`, `watch`, `recent` | requests, with the outcome of each |
 //! | `secret` | a Secret or ConfigMap with its history, and when each key changed |

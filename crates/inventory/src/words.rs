@@ -134,7 +134,8 @@ pub fn names_credential(key: &str) -> bool {
 pub(crate) fn names_inner_credential(name: &str) -> bool {
     match split(name).as_slice() {
         [.., kind, last] if last == "key" => {
-            ["api", "access", "secret", "account", "private"].contains(&kind.as_str())
+            ["api", "access", "secret", "account", "private", "encryption", "signing", "master", "routing"]
+                .contains(&kind.as_str())
         }
         [last] if last == "key" || last == "auth" => last == "auth",
         [.., last] if last == "credentials" => true,

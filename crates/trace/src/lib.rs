@@ -1,6 +1,7 @@
 //! Traces Secrets from their external source to their consumers.
 //!
-//! [`gather::report`] reports on named Secrets and [`listing`] on all. `coffer-inventory` reads the objects and says
+//! [`gather::report`] reports on named Secrets, [`listing`] on all, and [`credentials`] on the credentials in them.
+//! `coffer-inventory` reads the objects and says
 //! which value each pod has. The rest has layers, each of which uses only those before it: `output` has the types of
 //! the reports, `search` finds copies and other holders, `evaluate` concludes, and `report` runs both.
 //! Values are compared in memory: no report has a value or a digest. This crate prints nothing.
@@ -46,6 +47,11 @@ pub use self::output::summary::Summary;
 pub use self::output::waiver::{Waived, Waiver};
 pub use self::output::{AtRest, SecretFacts, ValueCopy, Workload};
 pub use self::report::age::Age;
+pub use self::report::credentials::credential::{
+    Credential, Dated, ExpiryBasis, KeyLocation, State as CredentialState,
+};
+pub use self::report::credentials::place::Replacement;
+pub use self::report::credentials::{Credentials, credentials};
 pub use self::report::overview::listing;
 pub use self::report::row::{ListedRotation, ListedSecret, Listing};
 pub use self::report::{gather, monitor};
@@ -57,3 +63,4 @@ pub use self::search::holders::table::{InvalidTable, ReferenceTable};
 pub use self::search::holders::unchecked::{Acknowledgement, InvalidAcknowledgement, UncheckedHolder};
 pub use self::search::options::{FileReads, Options, ProgressListener};
 pub use self::search::owner::OwnerCondition;
+pub use self::search::replacement::ReplacementAdvice;

@@ -3,6 +3,7 @@
 
 /** @import { Child, Failure, Listing, Session, Traced } from "./types.d.ts" */
 import { Feed, offerToken, request } from "./api.js";
+import { credentialsPage } from "./credentials.js";
 import { drawEdges } from "./diagram.js";
 import { h, patch, printable } from "./dom.js";
 import { listenToKeys } from "./keyboard.js";
@@ -74,6 +75,14 @@ function page(session) {
         /** @type {Feed<Listing>} */ (feed).data?.needsOperator && warning(namespace),
         overview(feed, { namespace, search, verdict, sort, page }, session),
       ]];
+    }
+    if (path.length === 1 && path[0] === "credentials") {
+      const [namespace, search, state, page] = ["namespace", "search", "state", "page"]
+        .map((name) => parameters.get(name) ?? "");
+      const feed = follow("credentials", { namespace });
+      listLink = changed({});
+      if (!namespace) narrow("credentials", feed, session);
+      return ["Credentials", credentialsPage(feed, { namespace, search, state, page }, session)];
     }
     if (path.length === 1 && path[0] === "rotations") {
       const [namespace, search, state, page, history] = ["namespace", "search", "state", "page", "history"]
@@ -161,6 +170,7 @@ function header() {
       "nav",
       { "aria-label": "Pages" },
       tab("Secrets", href([], { ...overviewFilters, ...scope, page })),
+      tab("Credentials", href(["credentials"], scope)),
       tab("Rotations", href(["rotations"], scope)),
       tab("Stores", href(["stores"], scope)),
       tab("Keys", href(["keys"])),

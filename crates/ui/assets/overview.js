@@ -45,6 +45,8 @@ const COLUMNS = [
 
 /** The most problems that one row shows. The Secret's own page has all. */
 const PROBLEMS = 3;
+/** The rows on a page of `pageOf`. */
+const PAGE = 25;
 
 /** The namespaces that the filter suggests. They outlast the report, which has only the selected one. */
 const namespaces = new Set();
@@ -215,6 +217,25 @@ function rows({ secrets, columns, matching, first, page, pages }, sort) {
     ),
     pager({ first, size: secrets.length, page, pages }, count(matching, "Secret")),
   );
+}
+
+/**
+ * One page of a list that the browser has in full, and its pager.
+ * @template Item
+ * @param {Item[]} all
+ * @param {string} wanted The page's number in the address.
+ * @param {string} noun
+ * @param {Child} [note]
+ */
+export function pageOf(all, wanted, noun, note) {
+  const pages = Math.ceil(all.length / PAGE);
+  const page = Math.min(pages, Math.max(1, parseInt(wanted) || 1));
+  const skipped = (page - 1) * PAGE;
+  const shown = all.slice(skipped, skipped + PAGE);
+  return {
+    shown,
+    pager: pager({ first: skipped + 1, size: shown.length, page, pages }, count(all.length, noun), note),
+  };
 }
 
 /**

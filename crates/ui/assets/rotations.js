@@ -5,13 +5,11 @@
 /** @import { Feed } from "./api.js" */
 import { h } from "./dom.js";
 import { chart, historyTable, legend } from "./generations.js";
-import { pager, secretLink, tiles, toolbar } from "./overview.js";
-import { badgeOf, command, count, facts, muted, notice, prose, report, time } from "./parts.js";
+import { pageOf, secretLink, tiles, toolbar } from "./overview.js";
+import { badgeOf, command, facts, muted, notice, prose, report, time } from "./parts.js";
 import { changed, href } from "./route.js";
 
 /** @typedef {Record<"namespace" | "search" | "state" | "page" | "history", string>} Filters */
-
-const PAGE = 25;
 
 /** @type {{ id: string, tone: Tone, label: string }[]} From most to least urgent. */
 const GROUPS = [
@@ -61,21 +59,14 @@ function content(all, filters) {
     return [counts, notice("search", "No rotation matches", clear)];
   }
 
-  const pages = Math.ceil(selected.length / PAGE);
-  const page = Math.min(pages, Math.max(1, parseInt(filters.page) || 1));
-  const skipped = (page - 1) * PAGE;
-  const shown = selected.slice(skipped, skipped + PAGE);
+  const { shown, pager } = pageOf(selected, filters.page, "credential", legend());
   return [
     counts,
     h(
       "section.card.listing",
       {},
       h("ul.credentials", {}, shown.map((it) => row(it, filters.history))),
-      pager(
-        { first: skipped + 1, size: shown.length, page, pages },
-        count(selected.length, "credential"),
-        legend(),
-      ),
+      pager,
     ),
   ];
 }

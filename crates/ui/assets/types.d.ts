@@ -308,3 +308,31 @@ export interface Checked {
   findings: CheckFinding[];
   stores: StoreRow[];
 }
+
+export interface KeyLocation {
+  namespace: string;
+  secret: string;
+  key: string;
+  line: number | null;
+}
+
+export interface Credential extends KeyLocation {
+  copies: KeyLocation[];
+  kind: string;
+  source: string;
+  state: string;
+  cause: string;
+  age: { time: string; basis: string } | null;
+  expiry: { time: string; basis: string } | null;
+  workloads: string[];
+  rotation: "scheduled" | "elsewhere" | "byHand" | "never";
+  nextRotation: string | null;
+  next: string;
+}
+
+export interface Credentials {
+  credentials: Credential[];
+  groups: (State & { id: string })[];
+  notChecked: string[];
+  searched: Search[];
+}

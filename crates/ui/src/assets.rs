@@ -13,6 +13,7 @@ const FILES: &[(&str, &str)] = embed![
     "api.js",
     "app.js",
     "base.css",
+    "credentials.js",
     "diagram.css",
     "diagram.js",
     "dom.js",

@@ -37,6 +37,7 @@ const GRACE: Duration = Duration::from_secs(5);
 pub(crate) enum Subject {
     Overview { namespace: String },
     Secret { namespace: String, name: String },
+    Credentials { namespace: String },
     Rotations { namespace: String },
     Installation { namespace: String },
     Operator { namespace: String },
@@ -188,7 +189,7 @@ impl Cache {
         let pause = self.refresh.saturating_mul(match subject {
             Subject::Secret { .. } | Subject::Rotations { .. } | Subject::Keys(_) => 1,
             Subject::Overview { .. } | Subject::Installation { .. } => 2,
-            Subject::Operator { .. } => 5,
+            Subject::Credentials { .. } | Subject::Operator { .. } => 5,
             Subject::Audit => 10,
         });
         let Some(result) = lost.run_until_cancelled(read(&*self.reports, &subject)).await else {
@@ -250,6 +251,9 @@ async fn read(reports: &dyn Reports, subject: &Subject) -> Result<Document, Unav
         Subject::Overview { namespace } => Document::Overview(Table::new(reports.listing(namespace).await?)),
         Subject::Secret { namespace, name } => {
             Document::Whole(view::secret::of(&reports.trace(namespace, name).await?))
+        }
+        Subject::Credentials { namespace } => {
+            Document::Whole(view::credentials::of(&reports.credentials(namespace).await?))
         }
         Subject::Rotations { namespace } => Document::Whole(reports.rotations(namespace).await?),
         Subject::Installation { namespace } => Document::Whole(json!(reports.installation(namespace).await?)),

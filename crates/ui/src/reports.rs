@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use coffer_inventory::verdict::Verdict;
 use coffer_keys::Health;
 use coffer_keys::rotation::report::{Activity, Verdict as KeysVerdict};
-use coffer_trace::{Listing, Trace};
+use coffer_trace::{Credentials, Listing, Trace};
 use serde::Serialize;
 
 use crate::view::{Badge, Tone};
@@ -20,6 +20,12 @@ pub trait Reports: Send + Sync {
 
     /// The report of `coffer trace secret/NAME`.
     async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable>;
+
+    /// The report of `coffer credentials` for `namespace`, or with `-A` if that is empty.
+    async fn credentials(&self, _namespace: &str) -> Result<Credentials, Unavailable> {
+        let message = "this console has no report on credentials".to_owned();
+        Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
+    }
 
     /// The items of `coffer rotate --status -A`, each with its [`Badge`], for one namespace unless that is empty.
     async fn rotations(&self, _namespace: &str) -> Result<serde_json::Value, Unavailable> {

@@ -84,6 +84,7 @@ impl Routes {
 fn subject(path: &str, query: &Query<'_>) -> Result<Subject, StatusCode> {
     Ok(match path {
         "overview" => Subject::Overview { namespace: query.optional_name("namespace")? },
+        "credentials" => Subject::Credentials { namespace: query.optional_name("namespace")? },
         "rotations" => Subject::Rotations { namespace: query.optional_name("namespace")? },
         "installation" => Subject::Installation { namespace: query.optional_name("namespace")? },
         "operator" => Subject::Operator { namespace: query.optional_name("namespace")? },

@@ -23,6 +23,10 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Run(flags) => cmd::run::run(&cli.global, &flags).await,
         Command::Import(flags) => cmd::import::run(&cli.global, &flags).await,
         Command::Check(flags) => cmd::check::run(&cli.global, &flags).await,
+        Command::Credentials(flags) => cmd::credentials::run(&cli.global, &flags).await,
+        Command::Trace(flags) if flags.older_than.is_some() => {
+            cmd::credentials::run_for_trace(&cli.global, &flags).await
+        }
         Command::Trace(flags) => cmd::trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => cmd::restart::run(&cli.global, &flags).await,
         Command::Setup(flags) => cmd::setup::run(&cli.global, &flags).await,

@@ -52,6 +52,17 @@ const EXAMPLES: &[(&[&str], &[Example])] = &[
         ],
     ),
     (
+        &["credentials"],
+        &[
+            ("List the credentials of the cluster, the most urgent first", "coffer credentials -A"),
+            ("Write them to a spreadsheet", "coffer credentials -A -o csv > credentials.csv"),
+            (
+                "Fail if one is old or expires soon",
+                "coffer credentials -A --older-than 90d --expires-within 14d",
+            ),
+        ],
+    ),
+    (
         &["setup"],
         &[
             (

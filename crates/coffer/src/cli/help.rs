@@ -4,7 +4,7 @@ use clap::{Arg, Command};
 
 /// The headings of the main help, each with its commands in the order in which they are listed.
 const JOBS: &[(&str, &[&str])] = &[
-    ("Everyday", &["trace", "rotate", "restart", "refresh", "setup", "check", "ui", "demo"]),
+    ("Everyday", &["trace", "rotate", "restart", "refresh", "credentials", "setup", "check", "ui", "demo"]),
     ("Store and template", &["store", "template", "providers"]),
     ("Controller", &["operator", "restarter", "monitor", "webhook", "certcontroller"]),
     ("Encryption and recovery", &["audit", "inspect", "keys", "kms-plugin", "sync"]),
@@ -30,7 +30,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
     ("Consumers", "trace restart ui monitor", "verify files-read-once kubelet-sync-period"),
     ("Copies and references", "trace", "value-file old-value-file skip-copies ignore-copy reference-table"),
     ("Waiting", "trace", "wait files-reread timeout acknowledge"),
-    ("External stores", "trace ui", "skip-source ambient-credentials source-refresh"),
+    ("External stores", "trace ui credentials", "skip-source ambient-credentials source-refresh"),
     ("Stored data", "audit inspect", "etcd-* snapshot data-dir api-server file skip-hash-check"),
     ("Source site", "sync", "source-*"),
     ("Target site", "sync", "target-*"),

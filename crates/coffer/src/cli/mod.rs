@@ -72,6 +72,8 @@ pub(crate) enum Command {
     Check(crate::cmd::check::flags::Check),
     /// Trace a Secret from its source to its consumers and report problems
     Trace(Box<Trace>),
+    /// List every credential with its age, expiry, holders and rotation
+    Credentials(crate::cmd::credentials::flags::Credentials),
     /// Restart the workloads that hold an old value, one at a time
     Restart(Restart),
     /// Print the manifests that rotate the login or access key in an existing Secret

@@ -8,6 +8,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::{Cli, examples, help, tips};
+use crate::flags::Output;
 
 /// The flags of [`crate::flags::Global`] that apply to each command. A command without a row has none.
 const APPLICABLE: &[(&[&str], &[&str])] = &[
@@ -59,6 +60,7 @@ const APPLICABLE: &[(&[&str], &[&str])] = &[
     (&["inspect"], &["kubeconfig", "context", "output", "color", "verbose"]),
     (&["restart"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["trace"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
+    (&["credentials"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["rotate"], &["namespace", "kubeconfig", "context", "output", "verbose"]),
     (&["setup"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["refresh"], &["namespace", "kubeconfig", "context", "verbose"]),
@@ -92,6 +94,7 @@ const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
     (&["operator", "hand-back"], "namespace", "Prepare only this namespace; defaults to all namespaces"),
     (&["operator", "detach"], "namespace", "Detach only this namespace; defaults to all namespaces"),
+    (&["credentials"], "output", "Output format, which can also be csv"),
     (&["restarter"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["monitor"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["ui"], "namespace", "Namespace that the link opens; defaults to all namespaces"),
@@ -195,9 +198,12 @@ fn reject_inapplicable(command: &Command, matches: &ArgMatches) -> Result<(), cl
         let id = argument.get_id().as_str();
         matches.value_source(id) == Some(ValueSource::CommandLine) && !applies(&path, id)
     });
-    let Some(inapplicable) = inapplicable.map(ToString::to_string) else { return Ok(()) };
-
-    let text = format!("the argument '{inapplicable}' has no effect on 'coffer {}'", path.join(" "));
+    let lacks_format = matches.get_one("output") == Some(&Output::Csv) && path != ["credentials"];
+    let text = match inapplicable {
+        Some(argument) => format!("the argument '{argument}' has no effect on 'coffer {}'", path.join(" ")),
+        None if lacks_format => "only 'coffer credentials' has the output format 'csv'".to_owned(),
+        None => return Ok(()),
+    };
     let named = path.iter().try_fold(command, |command, name| command.find_subcommand(name));
     let mut named = named.cloned().unwrap_or_else(|| command.clone());
     Err(named.error(ErrorKind::ArgumentConflict, text))

@@ -7,6 +7,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod config;
+pub(crate) mod credentials;
 #[cfg(target_os = "linux")]
 pub(crate) mod demo;
 pub(crate) mod import;

@@ -94,6 +94,9 @@ pub(crate) enum Output {
     Yaml,
     /// Only names
     Name,
+    /// Comma-separated values, for `coffer credentials`
+    #[value(hide = true)]
+    Csv,
 }
 
 /// When to use colours.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 /// A server, and a client that checks what the command has written. Every value contains "hidden".
-struct Cluster {
+pub(crate) struct Cluster {
     server: Coffer,
     secrets: Api<Secret>,
     runtime: Runtime,
@@ -22,7 +22,7 @@ fn program() -> Command {
 }
 
 impl Cluster {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let server = Coffer::up(program, &[]);
         let runtime = Runtime::new().expect("a runtime");
         let file = Kubeconfig::read_from(server.kubeconfig()).expect("a kubeconfig");
@@ -33,12 +33,16 @@ impl Cluster {
         Self { server, secrets: Api::default_namespaced(client), runtime }
     }
 
+    /// The program, connected to this server.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = super::fixture::coffer(self.server.directory());
+        command.env("KUBECONFIG", self.server.kubeconfig());
+        command
+    }
+
     fn import(&self, content: impl AsRef<[u8]>, arguments: &str) -> Output {
         std::fs::write(self.server.directory().join(".env"), content).expect("written");
-        let mut command = super::fixture::coffer(self.server.directory());
-        command.env("KUBECONFIG", self.server.kubeconfig()).arg("import").args(arguments.split(' '));
-
-        let output = run(&mut command);
+        let output = run(self.command().arg("import").args(arguments.split(' ')));
         let printed = format!("{}{}", output.stdout, output.stderr);
         assert!(!printed.contains("hidden"), "a value was printed");
         output
@@ -47,8 +51,12 @@ impl Cluster {
     /// Creates a Secret with the key `A` as the tool `helm`.
     fn create(&self, mut secret: Value) {
         secret["stringData"] = json!({"A": "hidden-helm"});
+        self.create_as("helm", secret);
+    }
+
+    pub(crate) fn create_as(&self, manager: &str, secret: Value) {
         let secret = serde_json::from_value(secret).expect("a Secret");
-        let parameters = PostParams { field_manager: Some("helm".to_owned()), ..PostParams::default() };
+        let parameters = PostParams { field_manager: Some(manager.to_owned()), ..PostParams::default() };
         self.runtime.block_on(self.secrets.create(&parameters, &secret)).expect("created");
     }
 

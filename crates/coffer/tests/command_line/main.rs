@@ -6,6 +6,7 @@ mod check_files;
 #[cfg(feature = "pkcs11")]
 mod command_reference;
 mod config;
+mod credentials;
 mod deep_rules;
 mod deterministic_keys;
 mod fixture;

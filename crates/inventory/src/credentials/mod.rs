@@ -1,7 +1,12 @@
 //! The credentials inside a longer text, such as a URL, a connection string or a configuration file. Pure.
+//!
+//! `find` builds on this to classify all values of a Secret, with the names of `kind` and the times of `validity`.
 
 pub mod assignment;
 pub mod escapes;
+pub mod find;
+pub mod kind;
+pub mod validity;
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -17,6 +22,8 @@ use crate::words::names_inner_credential;
 
 /// The most credentials of each form, such as logins or assignments, that are taken from one text.
 const MAX_EACH: usize = 32;
+/// The most assignments to a credential's name that are examined in one text, since each can take a pass over it.
+const MAX_CANDIDATES: usize = 1024;
 const MAX_NAME_BYTES: usize = 64;
 /// The length from which the user of a URL can be a token. A shorter one is taken for a name.
 const MIN_TOKEN_BYTES: usize = 16;
@@ -75,7 +82,9 @@ fn logins(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
 
 /// The values of the assignments and XML elements whose names suggest a credential, each with its name.
 fn named_values(text: &[u8]) -> impl Iterator<Item = (String, SecretBytes)> {
-    let assignments = Vec::from_iter(Assignment::all(text).filter_map(credential).take(MAX_EACH));
+    let named =
+        Assignment::all(text).filter_map(|it| Some((it.name().filter(|it| names_inner_credential(it))?, it)));
+    let assignments = Vec::from_iter(named.take(MAX_CANDIDATES).filter_map(credential).take(MAX_EACH));
 
     // Docker's configuration has the login to a registry in base64, under the name `auth`.
     let encoded = assignments.iter().filter(|(name, _)| name == "auth");
@@ -200,10 +209,8 @@ fn percent_decoded(text: &[u8]) -> SecretBytes {
     Vec::from_iter(percent_encoding::percent_decode(text)).into()
 }
 
-/// The name and the decoded value of `assignment`, if its name suggests a credential and its value is a literal
-/// one.
-fn credential(assignment: Assignment<'_>) -> Option<(String, SecretBytes)> {
-    let name = assignment.name().filter(|name| names_inner_credential(name))?;
+/// The name and the decoded value of an assignment, if that is a literal one.
+fn credential((name, assignment): (&str, Assignment<'_>)) -> Option<(String, SecretBytes)> {
     let (written, value) = assignment.value(|rest| {
         if assignment.sign == b':' {
             return until(rest, b" \n");

@@ -194,6 +194,22 @@ impl External {
         self.checked.status.refresh_time.map(Timestamp::as_second)
     }
 
+    /// The time of its next periodic refresh, in Unix seconds.
+    pub fn next_refresh(&self) -> Option<i64> {
+        let spec = self.checked.spec.as_deref().ok().filter(|it| it.is_periodic() && !it.target.immutable)?;
+        Some(self.refreshed()?.saturating_add_unsigned(spec.interval.as_secs()))
+    }
+
+    /// Whether a new value in its store reaches the Secret without a person.
+    pub fn follows_store(&self) -> bool {
+        self.checked.spec.as_deref().is_ok_and(|it| it.is_periodic() && !it.target.immutable)
+    }
+
+    /// Whether it can write keys that no entry of `spec.data` names.
+    pub fn may_write_unnamed_keys(&self) -> bool {
+        !self.checked.spec.as_deref().is_ok_and(|it| it.data_from.is_empty() && it.target.template.is_none())
+    }
+
     /// Whether it lacks a Ready condition.
     pub fn has_no_status(&self) -> bool {
         Condition::ready(&self.checked.status.conditions).is_none()

@@ -138,6 +138,10 @@ pub enum Basis {
     Store,
     /// The time is that at which Coffer saw the value change.
     Record,
+    /// The time is that at which the certificate or token says that it was issued.
+    Value,
+    /// The time is that of a write which has changed only this key.
+    Write,
     /// The time is that of the Secret's last write, so the value is at least that old.
     #[default]
     AtLeast,

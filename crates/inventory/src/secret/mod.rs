@@ -1,5 +1,6 @@
 //! A Secret, its earlier versions, and the timeline of its keys.
 
+pub mod contents;
 pub mod lifetimes;
 mod subject;
 
@@ -21,6 +22,7 @@ use serde::{Deserialize, Deserializer};
 
 use self::lifetimes::Lifetimes;
 pub use self::subject::Subject;
+use crate::credentials::validity::Pem;
 use crate::input::InputKind;
 use crate::recent::RecentReads;
 use crate::verdict::Evidence;
@@ -108,15 +110,10 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// Whether the Secret has a short-lived certificate whose renewal is not late yet, so that its near expiry
-    /// deserves no warning.
-    ///
-    /// A certificate is short-lived if its whole validity fits into `warning_period`. cert-manager renews one after
-    /// two thirds of that, and it counts as late after three quarters.
+    /// Whether the Secret has a certificate that [`awaits_renewal`].
     pub fn awaits_renewal(&self, now: Timestamp, warning_period: Duration) -> bool {
-        self.certificate_start.zip(self.certificate_expiry).is_some_and(|(start, end)| {
-            end.abs_diff(start) <= warning_period.as_secs() && now.as_second() < end - (end - start) / 4
-        })
+        let validity = self.certificate_start.zip(self.certificate_expiry);
+        validity.is_some_and(|it| awaits_renewal(it, now.as_second(), warning_period))
     }
 
     /// The outline of a Secret whose data was not read. It takes the names of the keys from `managedFields`, and
@@ -131,6 +128,15 @@ impl Outline {
         outline.timeline.metadata_only = true;
         outline
     }
+}
+
+/// Whether a value that is valid from `start` to `end` is short-lived and its renewal is not late yet, so that its near
+/// expiry deserves no warning. Times are Unix seconds.
+///
+/// It is short-lived if its whole validity fits into `warning_period`. cert-manager renews a certificate after two
+/// thirds of that, and it counts as late after three quarters.
+pub fn awaits_renewal((start, end): (i64, i64), now: i64, warning_period: Duration) -> bool {
+    end.abs_diff(start) <= warning_period.as_secs() && now < end - (end - start) / 4
 }
 
 /// The object that manages a Secret.
@@ -338,10 +344,8 @@ impl Secret {
 
     fn certificate_validity(&self) -> Option<(i64, i64)> {
         let chain = self.data.get("tls.crt").filter(|_| self.kind == InputKind::Secret)?;
-        let blocks = x509_parser::pem::Pem::iter_from_buffer(chain.expose());
-        let first = blocks.map_while(Result::ok).find(|block| block.label == "CERTIFICATE")?;
-        let validity = first.parse_x509().ok()?.validity().clone();
-        Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
+        let validity = Pem::find(chain.expose()).first_validity()?;
+        validity.issued.zip(validity.expires)
     }
 
     pub fn outline(&self) -> Outline {

@@ -11,6 +11,7 @@ pub mod optional;
 pub mod process;
 pub mod receipt;
 pub mod refresh;
+pub mod replace_by;
 pub mod report;
 pub mod rotation;
 pub mod server;

@@ -50,6 +50,10 @@ impl KeyDates {
         }
     }
 
+    pub(crate) fn of(&self, key: &str) -> Option<(i64, Basis)> {
+        self.0.get(key).copied()
+    }
+
     /// Returns the age of the oldest key whose name suggests a credential, or else of the newest key. The oldest of
     /// all keys would often be a user name, which never changes.
     pub(crate) fn age(&self) -> Option<Age> {

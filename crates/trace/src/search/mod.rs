@@ -9,7 +9,7 @@
 //! 4. `holds` says which of the results hold a revocation, and which acknowledgement lets it pass.
 //!
 //! `mode` has the three purposes of a search, and `options` its settings. `comparison` and `owner` are about the
-//! Secret's source, which never holds a rotation. `vacancy` and `losses` belong to step 2. Outside this folder,
+//! Secret's source, which never holds a rotation, and so is `replacement`. `vacancy` and `losses` belong to step 2. Outside this folder,
 //! `report::gather` runs steps 1 to 3, and `evaluate::judge` turns their results into findings by the rules of `holds`.
 //!
 //! # What holds a revocation
@@ -60,4 +60,5 @@ pub(crate) mod options;
 pub(crate) mod owner;
 pub(crate) mod pass;
 pub(crate) mod pods;
+pub(crate) mod replacement;
 pub(crate) mod vacancy;

@@ -98,8 +98,6 @@ pub struct Options {
     pub selector: Option<String>,
     /// Flags that suggested commands need to reach the same cluster, such as `--context`.
     pub connection_flags: Vec<String>,
-    /// Whether a listing queries the stores for the dates of their versions. That needs `source`.
-    pub dates_versions: bool,
     /// Receives the progress of a listing while it reads containers or stores.
     pub on_progress: Option<ProgressListener>,
     /// Receives the progress of the restarts of [`coffer_restart::roll`].
@@ -138,7 +136,6 @@ impl Options {
             deleted: None,
             selector: None,
             connection_flags: Vec::new(),
-            dates_versions: false,
             on_progress: None,
             on_restart: None,
             copies: Arc::default(),

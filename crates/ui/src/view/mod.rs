@@ -1,6 +1,7 @@
 //! Turns the typed reports into the states that the pages draw, so that their scripts classify nothing. Pure.
 
 mod changes;
+pub(crate) mod credentials;
 mod diagram;
 pub(crate) mod row;
 pub(crate) mod secret;

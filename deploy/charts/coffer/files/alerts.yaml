@@ -12,7 +12,7 @@ groups:
           description: |-
             Read the error in the operator's log, and repair what it names, such as the network, a certificate or a permission.
             The operator retries by itself, so it needs no restart.
-            For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+            For each activity and cause, see docs/troubleshooting.md#outages.
       - alert: CofferOperatorDown
         expr: absent(up{job="coffer-metrics"} == 1)
         for: 10m
@@ -214,7 +214,7 @@ groups:
           description: |-
             Read the error in the certcontroller's log, and repair what it names, such as the network, a certificate or a permission.
             The certcontroller retries by itself, so it needs no restart.
-            For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+            For each activity and cause, see docs/troubleshooting.md#outages.
 
   - name: coffer-monitor
     rules:
@@ -226,7 +226,7 @@ groups:
           description: |-
             Read the error in the monitor's log, and repair what it names, such as the network, a certificate or a permission.
             The monitor retries by itself, so it needs no restart.
-            For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+            For each activity and cause, see docs/troubleshooting.md#outages.
       - alert: CofferMonitorIncomplete
         expr: absent(coffer_monitor_complete{job="coffer-monitor-metrics"} == 1)
         for: 10m
@@ -322,6 +322,43 @@ groups:
             Renew the certificate at its source, which `coffer trace -n {{ $labels.namespace }} secret/{{ $labels.secret }}` shows.
             If an ExternalSecret delivers it, then run `coffer refresh -n {{ $labels.namespace }} secret/{{ $labels.secret }}`.
             If the pods read it only when they start, also run `coffer restart -n {{ $labels.namespace }} secret/{{ $labels.secret }} --files-read-once`.
+      - alert: CofferCredentialExpiring
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          coffer_monitor_secret_credential_expiry_timestamp_seconds{job="coffer-monitor-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) - time() < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A token, kubeconfig or certificate in Secret {{ $labels.namespace }}/{{ $labels.secret }} expires within a week, or has expired.
+          description: |-
+            Run `coffer credentials -n {{ $labels.namespace }}`, which names the key, its source and its workloads.
+            Replace the value at that source, and then run `coffer restart -n {{ $labels.namespace }} secret/{{ $labels.secret }} --files-read-once`.
+      - alert: CofferCredentialReplacementDue
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          coffer_monitor_secret_replace_by_timestamp_seconds{job="coffer-monitor-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) - time() < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A credential in Secret {{ $labels.namespace }}/{{ $labels.secret }} is due for replacement within a week, or overdue.
+          description: |-
+            Run `coffer credentials -n {{ $labels.namespace }}`, which names the key, its source and its workloads.
+            Replace the value at that source, and then run `coffer restart -n {{ $labels.namespace }} secret/{{ $labels.secret }} --files-read-once`.
+            If the Secret's annotation `coffer.dev/replace-by` is a date, set the next one.
+      - alert: CofferCredentialExpiryUnknown
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          coffer_monitor_secret_credential_expiry_unknown{job="coffer-monitor-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The expiry of a credential in Secret {{ $labels.namespace }}/{{ $labels.secret }} is unknown, so no alert would precede it.
+          description: |-
+            Run `coffer credentials -n {{ $labels.namespace }}`, which names the key and the cause.
+            For each cause and its remedy, see docs/rotation/credentials.md#unknown-expiry.
 
   # An operator with --enable-restarts has these too, under its own job.
   - name: coffer-restarter
@@ -334,7 +371,7 @@ groups:
           description: |-
             Read the error in the restarter's log, and repair what it names, such as the network, a certificate or a permission.
             The restarter retries by itself, so it needs no restart.
-            For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+            For each activity and cause, see docs/troubleshooting.md#outages.
       - alert: CofferRestartHalted
         expr: >-
           max by (namespace, input) (label_replace(
@@ -392,7 +429,7 @@ groups:
           description: |-
             Read the error in the key manager's log, and repair what it names, such as the network, a certificate or a permission.
             The key manager retries by itself, so it needs no restart.
-            For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+            For each activity and cause, see docs/troubleshooting.md#outages.
       - alert: CofferKeyManagerDown
         expr: absent(coffer_keys_revision{job="coffer-key-manager-metrics"})
         for: 15m
@@ -452,7 +489,7 @@ groups:
           description: |-
             Read the error in the key agent's log, and repair what it names, such as the network, a certificate or a permission.
             The key agent retries by itself, so it needs no restart.
-            For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+            For each activity and cause, see docs/troubleshooting.md#outages.
       - alert: CofferKeysNotLoaded
         expr: min by (pod) (coffer_keys_agent_loaded{job="coffer-key-agent-metrics"}) == 0
         for: 15m
@@ -474,7 +511,7 @@ groups:
           description: |-
             Read the error in the replicator's log, and repair what it names, such as the network, a certificate or a permission.
             The replicator retries by itself, so it needs no restart.
-            For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+            For each activity and cause, see docs/troubleshooting.md#outages.
       - alert: CofferReplicatorDown
         expr: absent(coffer_sync_leader{job="coffer-sync-metrics"} == 1)
         for: 5m

@@ -51,7 +51,7 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
             let note = if outcome.lacks_hash { stored::NO_HASH } else { "" };
             output::render(report, outcome.configuration(), &flags.store, print::paint(global.color)) + note
         }
-        Output::Json | Output::Yaml => print::document(&outcome.document(), global.output)?,
+        Output::Json | Output::Yaml | Output::Csv => print::document(&outcome.document(), global.output)?,
         Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
     };
     put(&text)?;

@@ -193,7 +193,7 @@ fn show(global: &Global, flags: &Inspect, (explained, plain): &Found) -> Result<
 
     put(&match global.output {
         Output::Table => output::render(explained, print::paint(global.color)),
-        Output::Json | Output::Yaml => print::document(explained, global.output)?,
+        Output::Json | Output::Yaml | Output::Csv => print::document(explained, global.output)?,
         Output::Name => escaped(&explained.etcd_key) + "\n",
     })?;
     Ok(match &explained.opened {

@@ -54,7 +54,7 @@ pub(crate) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
     match global.output {
         Output::Table => put(&format!("{}\n", if flags.check_only { &check } else { encoded }))?,
         Output::Name => put(&format!("key_{}\n", flags.revision))?,
-        Output::Json | Output::Yaml => {
+        Output::Json | Output::Yaml | Output::Csv => {
             let root = root_check_value(root.expose(), &flags.group);
             let shown = Derived {
                 group: &flags.group,

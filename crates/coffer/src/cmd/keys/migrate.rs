@@ -197,7 +197,7 @@ fn remove(file: &Path) -> Result<(), Failure> {
 fn format_progress(progress: &Progress, global: &Global) -> Result<String, Failure> {
     match global.output {
         Output::Table => Ok(table(progress)),
-        Output::Json | Output::Yaml => print::document(progress, global.output),
+        Output::Json | Output::Yaml | Output::Csv => print::document(progress, global.output),
         Output::Name => Ok(progress
             .resources
             .iter()

@@ -131,7 +131,7 @@ pub(crate) async fn run(
             kind_list(&plan),
         ]
         .concat(),
-        Output::Json | Output::Yaml => document(&plan, global.output)?,
+        Output::Json | Output::Yaml | Output::Csv => document(&plan, global.output)?,
         Output::Name => {
             let affected = report.items.iter().filter(|entry| entry.verdict != Verdict::Unchanged);
             affected.map(|entry| format!("{}/{}\n", entry.namespace, entry.name)).collect()

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use coffer_inventory::target;
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::input::InputKind;
+use coffer_inventory::{secret as inventory, target};
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::rotation::{self, FORCE_SYNC, REVOKE, ROTATE};
 use coffer_model::eso::generator::{ClusterSpec, GROUP, OWN_GROUP, VERSION};
@@ -16,6 +18,7 @@ use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::site::Site;
+use coffer_trace::ReplacementAdvice;
 use coffer_types::terminal::{printable, quote};
 use coffer_types::time::{Clock as _, rfc3339_micro};
 use serde::de::IgnoredAny;
@@ -24,7 +27,7 @@ use serde_json::{Value as Json, json};
 use super::reference::Reference;
 use crate::client::{self, Server};
 use crate::cmd::restart;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::flags::Global;
 use crate::notices;
 use crate::print::say;
@@ -76,7 +79,10 @@ impl Subject {
 
         let server = client::connect(global).await?;
         let api = Api::new(server.client.clone());
-        let key = reference.resolve(&server).await?;
+        let key = match reference.resolve(&server).await {
+            Ok(key) => key,
+            Err(failure) => return Err(advise_on_hand_made(global, &server, &reference, failure).await),
+        };
         let scope =
             format!("{} -n {}", global.trace_options().quoted_connection_flags(), quote(&key.namespace));
         Ok(Self {
@@ -285,6 +291,29 @@ impl Subject {
             result => result.map(|()| true).map_err(|error| self.failed(&error)),
         }
     }
+}
+
+/// If `failure` says that no ExternalSecret writes a Secret which exists, says how to replace its values instead.
+async fn advise_on_hand_made(
+    global: &Global,
+    server: &Server,
+    reference: &Reference,
+    failure: Failure,
+) -> Failure {
+    let (Reference::Secret(name) | Reference::Bare(name)) = reference else { return failure };
+    let key = ObjectKey::new(server.client.default_namespace(), name);
+    if failure.exit != Exit::Problem {
+        return failure;
+    }
+    let Ok(Some(secret)) = inventory::Secret::get(&server.client, InputKind::Secret, &key).await else {
+        return failure;
+    };
+
+    let options = global.trace_options();
+    let advice = ReplacementAdvice::new(&secret);
+    let mut next = printable(&advice.to_replace("", &Inventory::default(), &options));
+    next.extend(advice.to_rotate(&options).map(|command| format!("\n  to make it rotate, run: {command}")));
+    Failure::problem(format!("no ExternalSecret writes Secret {key}")).next(next)
 }
 
 async fn read(server: &Server, api: &Api, key: &ObjectKey) -> Result<ExternalSecret, Failure> {

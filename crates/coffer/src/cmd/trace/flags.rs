@@ -36,7 +36,7 @@ pub(crate) struct Trace {
     #[arg(long, requires = "overview", conflicts_with = "targets")]
     pub(crate) show_all: bool,
 
-    /// List the Secrets whose credential is older than this, such as 90d
+    /// List the credentials that are older than this, such as 90d, as coffer credentials does
     #[arg(long, value_name = "AGE", value_parser = age, requires = "overview")]
     #[arg(conflicts_with_all = ["targets", "wait", "verify", "show_all", "value_file"])]
     pub(crate) older_than: Option<Duration>,
@@ -147,10 +147,10 @@ pub(crate) struct InferenceFlags {
     pub(crate) kubelet_sync_period: Duration,
 }
 
-fn age(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn age(text: &str) -> Result<Duration, &'static str> {
     go_duration(text).map_err(|_| "expected days or a duration, such as 90d or 12h")
 }
 
-fn selector(text: &str) -> Result<String, String> {
+pub(crate) fn selector(text: &str) -> Result<String, String> {
     LabelSelector::parse(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }

@@ -1,6 +1,5 @@
 //! `coffer trace`.
 
-mod ages;
 pub(crate) mod flags;
 pub(crate) mod output;
 mod overview;
@@ -27,7 +26,7 @@ use crate::flags::{Global, Output};
 use crate::print::{self, document, put, say};
 use crate::{config_files, environment, notices};
 
-/// Runs the mode of `coffer trace` that the flags select: a search for a value, a report on ages, a wait, an
+/// Runs the mode of `coffer trace` that the flags select: a search for a value, a wait, an
 /// overview, or the reports on the targets.
 pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure> {
     let targets = target::parse(&flags.targets)
@@ -76,9 +75,6 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let request = Request { global, flags, server, classes, course, single, is_brief, options };
 
     // Run the selected mode. The last one traces the targets once.
-    if let Some(limit) = flags.older_than {
-        return ages::report(&request.listing().await?, limit, request.options.clock.now(), global.output);
-    }
     if flags.wait {
         if flags.targets.is_empty() {
             say(
@@ -106,15 +102,9 @@ fn check_flags(flags: &Trace, targets: &[target::Target]) -> Result<(), Failure>
     }
 
     let names_source = flags.source.skip_source || flags.source.ambient_credentials;
-    let is_plain_list = targets.is_empty() && flags.value_file.is_none() && flags.older_than.is_none();
+    let is_plain_list = targets.is_empty() && flags.value_file.is_none();
     if names_source && is_plain_list {
         return Err(Failure::usage("a list of Secrets reads no store, except with --older-than"));
-    }
-    if flags.source.ambient_credentials && flags.all_namespaces && flags.older_than.is_some() {
-        return Err(Failure::usage(
-            "with -A, --ambient-credentials would give your identity to every tenant's store",
-        )
-        .next("list a namespace that you trust with: --all -n NAMESPACE"));
     }
     Ok(())
 }

@@ -22,13 +22,11 @@ impl Request<'_> {
         if self.flags.all_namespaces { "" } else { self.server.client.default_namespace() }
     }
 
-    pub(super) async fn listing(&self) -> Result<Listing, Failure> {
+    async fn listing(&self) -> Result<Listing, Failure> {
         let client = &self.server.client;
         let namespace = self.listed_namespace();
         let mut options = self.options.clone();
-        options.dates_versions = self.flags.older_than.is_some();
-        let bar =
-            Mutex::new(Progress::items(if options.verify { "reading containers" } else { "reading stores" }));
+        let bar = Mutex::new(Progress::items("reading containers"));
         options.on_progress = Some(Arc::new(move |done, total| bar.lock().show(done, total)));
 
         let listing = coffer_trace::listing(client, namespace, &options).await;

@@ -13,7 +13,7 @@ use coffer_control_plane::encryption;
 use coffer_inventory::recent::RecentReads;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::key::DEFAULT_PREFIX;
-use coffer_trace::{Listing, Options, Trace, gather};
+use coffer_trace::{Credentials, Listing, Options, Trace, gather};
 use coffer_types::random::Random;
 use coffer_types::terminal::quote;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Tone, Unavailable, Warning};
@@ -213,6 +213,11 @@ impl Reports for Commands {
         }
         let traces = gather::report(&self.server.client, namespace, &[name.to_owned()], &options).await;
         Ok(traces.map_err(|error| trace::failed(&self.server, &error))?.items.remove(0))
+    }
+
+    async fn credentials(&self, namespace: &str) -> Result<Credentials, Unavailable> {
+        let report = coffer_trace::credentials(&self.server.client, namespace, false, &self.options).await;
+        Ok(report.map_err(|error| trace::failed(&self.server, &error))?)
     }
 
     async fn rotations(&self, namespace: &str) -> Result<serde_json::Value, Unavailable> {

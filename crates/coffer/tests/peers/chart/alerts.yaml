@@ -98,6 +98,23 @@ tests:
           - {labels: '{alertname="CofferRestartHalted"}', value: 1}
           - {labels: '{alertname="CofferRestartWatchFailing", resource="secrets"}', value: 1}
 
+  # The token expires, and the password is due, a week and ten minutes after the start. Both are replaced at minute 40.
+  - name: an expiring token, an old password and an unknown expiry each alert, until they are replaced
+    interval: 1m
+    input_series:
+      - {series: 'coffer_monitor_secret_credential_expiry_timestamp_seconds{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="token"}', values: 605400x40 stale}
+      - {series: 'coffer_monitor_secret_replace_by_timestamp_seconds{job="coffer-monitor-metrics", namespace="shop", secret="password"}', values: 605400x40 stale}
+      - {series: 'coffer_monitor_secret_credential_expiry_unknown{job="coffer-monitor-metrics", namespace="shop", secret="keystore"}', values: _x11 1x29 stale}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing", alertname=~"CofferCredential.*"}', eval_time: 20m, exp_samples: []}
+      - expr: count by (alertname, namespace, secret) (ALERTS{alertstate="firing", alertname=~"CofferCredential.*"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="CofferCredentialExpiring", namespace="shop", secret="token"}', value: 1}
+          - {labels: '{alertname="CofferCredentialReplacementDue", namespace="shop", secret="password"}', value: 1}
+          - {labels: '{alertname="CofferCredentialExpiryUnknown", namespace="shop", secret="keystore"}', value: 1}
+      - {expr: 'ALERTS{alertname=~"CofferCredential.*"}', eval_time: 45m, exp_samples: []}
+
   # The key is due after 10 minutes and replaced after 80. The manager writes no status from minute 20 to minute 40.
   - name: an overdue key, a blocked migration and a silent key manager each alert, until they are resolved
     interval: 1m
@@ -286,4 +303,4 @@ tests:
               description: |-
                 Read the error in the operator's log, and repair what it names, such as the network, a certificate or a permission.
                 The operator retries by itself, so it needs no restart.
-                For each activity and cause, see docs/outages.md#what-a-failure-looks-like.
+                For each activity and cause, see docs/troubleshooting.md#outages.

@@ -48,7 +48,7 @@ fn only_evidence_about_the_credential_holds_a_wait() {
     far.kubectl("create secret generic db --from-literal=a=");
     home.kubectl(&format!("create secret generic db.replaced --from-literal=a={OLD}"));
     home.kubectl("label secret db.replaced coffer.dev/internal=replaced");
-    home.expect(&format!("trace --value-file {}", file.path().display()), 1, &["db.replaced"]);
+    home.expect(&format!("trace -v --value-file {}", file.path().display()), 1, &["db.replaced"]);
 
     // This node has no kubelet, so every exec fails.
     for flags in ["--skip-source", &given, &format!("{given} --verify")] {

@@ -4,6 +4,7 @@ use super::{Form, Kind, Name, Writer, values};
 use crate::annotations::generators::{EXPIRES, IDENTITY, LOGIN_NAMESPACE};
 use crate::annotations::login::{CHECK, CHECK_INTERVAL, IGNORED_SECRETS, PASSWORD_ONLY_CONSUMERS};
 use crate::annotations::optional::OPTIONAL;
+use crate::annotations::replace_by::REPLACE_BY;
 use crate::annotations::rotation::{
     FILES_REREAD, KEEP_FOR, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, UNDO,
 };
@@ -62,6 +63,14 @@ pub(super) const SETTINGS: &[Name] = &[
         syntax: Some(&values::JSON_PATH),
         location: "Webhook generator, or its ClusterGenerator",
         description: "Its response has the [lifetime of its values](../syncing/short-lived-tokens.md#the-expiry) there.",
+        ..SETTING
+    },
+    Name {
+        name: REPLACE_BY,
+        kinds: &[Kind::Secret],
+        syntax: Some(&values::DATE_OR_AGE),
+        location: "Secret",
+        description: "Its credentials are [due for replacement](../rotation/credentials.md#set-a-deadline) at this date or age.",
         ..SETTING
     },
     Name {

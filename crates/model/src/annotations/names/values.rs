@@ -5,6 +5,7 @@ use std::time::Duration;
 use coffer_types::names::is_dns1123_label;
 
 use crate::annotations::generators;
+use crate::annotations::replace_by::ReplaceBy;
 use crate::annotations::rotation::WHEN_UNUSED;
 use crate::duration;
 use crate::eso::windows::next_start;
@@ -60,6 +61,8 @@ pub(super) const WORKLOADS: Syntax = lenient("a list of KIND/NAME, separated by 
 });
 pub(super) const SECRETS: Syntax =
     lenient("a list of names, separated by commas", |text| !text.contains(['/', ':', ';']));
+pub(super) const DATE_OR_AGE: Syntax =
+    lenient("a date or a maximum age, such as 2030-06-30 or 90d", |text| ReplaceBy::parse(text).is_some());
 pub(super) const UID: Syntax = lenient("the UID of the ExternalSecret", |text| text.contains('-'));
 /// The syntax of `coffer.dev/optional`. It accepts anything, because only the spec shows which items are valid.
 pub(super) const ENTRIES: Syntax = lenient("a list of KEY or KEY#PROPERTY, separated by commas", |_| true);

@@ -31,6 +31,10 @@ pub(super) struct Families {
     secret_sync_problem: Arc<Family>,
     secret_changed: Arc<Family>,
     secret_expiry: Arc<Family>,
+    oldest_credential: Arc<Family>,
+    credential_expiry: Arc<Family>,
+    credential_deadline: Arc<Family>,
+    credential_unknown: Arc<Family>,
 }
 
 /// The totals of a namespace.
@@ -41,6 +45,7 @@ struct Totals {
     missing: usize,
     sync_problems: usize,
     expiring: usize,
+    oldest_credential: Option<i64>,
 }
 
 impl Families {
@@ -122,6 +127,26 @@ impl Families {
                 "The expiry of the Secret's certificate, once it is within --expires-within.",
                 &["namespace", "secret"],
             ),
+            oldest_credential: registry.gauge(
+                "coffer_monitor_oldest_credential_timestamp_seconds",
+                "The latest time since which the namespace's oldest credential exists.",
+                &["namespace"],
+            ),
+            credential_expiry: registry.gauge(
+                "coffer_monitor_secret_credential_expiry_timestamp_seconds",
+                "The first expiry of a JWT, a kubeconfig or a certificate outside tls.crt, once it is within --expires-within.",
+                &["namespace", "secret"],
+            ),
+            credential_deadline: registry.gauge(
+                "coffer_monitor_secret_replace_by_timestamp_seconds",
+                "The first deadline that the Secret's coffer.dev/replace-by sets, once it is within --expires-within.",
+                &["namespace", "secret"],
+            ),
+            credential_unknown: registry.gauge(
+                "coffer_monitor_secret_credential_expiry_unknown",
+                "1 if the expiry or the deadline of one of the Secret's credentials cannot be read or worked out.",
+                &["namespace", "secret"],
+            ),
         }
     }
 
@@ -158,6 +183,8 @@ impl Families {
             totals.missing += usize::from(status.missing);
             totals.sync_problems += usize::from(status.sync_problem.is_some());
             totals.expiring += usize::from(status.expiring.is_some());
+            totals.oldest_credential =
+                totals.oldest_credential.into_iter().chain(status.reminders.oldest).min();
         }
 
         // Replace all series of each metric with these totals.
@@ -174,6 +201,8 @@ impl Families {
         replace(&self.consumers, consumers);
         replace(&self.missing, all.iter().map(|(name, it)| ([*name], it.missing as f64)));
         replace(&self.sync_problems, all.iter().map(|(name, it)| ([*name], it.sync_problems as f64)));
+        let oldest = all.iter().filter_map(|(name, it)| Some(([*name], it.oldest_credential? as f64)));
+        replace(&self.oldest_credential, oldest);
         // A zero would claim that the certificates were read.
         if !settings.metadata_only {
             replace(&self.expiring, all.iter().map(|(name, it)| ([*name], it.expiring as f64)));
@@ -183,15 +212,12 @@ impl Families {
 
     /// Sets the series of the Secrets that need attention, most urgent first, and returns how many exceed the limit.
     fn set_secrets(&self, state: &State, settings: &Settings) -> usize {
+        let is_due = |it: &Status| it.expiring.is_some() || it.reminders.is_due();
         let needing_attention =
-            state.statuses().filter(|(_, it)| it.standing != Standing::Current || it.expiring.is_some());
+            state.statuses().filter(|(_, it)| it.standing != Standing::Current || is_due(it));
         let mut all: Vec<(&ObjectKey, &Status)> = needing_attention.collect();
         all.sort_by_key(|(_, status)| {
-            Reverse((
-                status.standing == Standing::Stale,
-                status.sync_problem.is_some(),
-                status.expiring.is_some(),
-            ))
+            Reverse((status.standing == Standing::Stale, status.sync_problem.is_some(), is_due(status)))
         });
         let omitted = all.len().saturating_sub(settings.max_secrets);
         all.truncate(settings.max_secrets);
@@ -218,6 +244,9 @@ impl Families {
         number(&self.secret_missing, |status| status.missing.then_some(1));
         number(&self.secret_changed, |status| status.changed);
         number(&self.secret_expiry, |status| status.expiring);
+        number(&self.credential_expiry, |status| status.reminders.expiry);
+        number(&self.credential_deadline, |status| status.reminders.deadline);
+        number(&self.credential_unknown, |status| status.reminders.is_unknown.then_some(1));
 
         let consumers = shown().flat_map(|(namespace, name, status)| {
             let states = CONSUMER_STATES.into_iter().zip(status.consumers).filter(|(_, pods)| 0 < *pods);

@@ -8,6 +8,7 @@ mod births;
 mod history;
 mod index;
 mod metrics;
+mod reminders;
 mod state;
 mod status;
 #[cfg(test)]

@@ -13,10 +13,12 @@ use coffer_inventory::secret::Outline;
 use coffer_inventory::watch::Phase;
 use coffer_restart::store::RECORD;
 use coffer_runtime::api::{ObjectKey, PODS, SECRETS};
+use coffer_types::time::Timestamp;
 
 use super::births::Births;
 use super::history::History;
 use super::index::Index;
+use super::reminders::Reminders;
 use super::status::Status;
 use super::undated::{self, Listed};
 use super::watched::Watched;
@@ -25,6 +27,7 @@ use crate::output::standing::Standing;
 use crate::report::row::Records;
 use crate::search::copies::lag::{Lag, Mirrors};
 use crate::search::options::Options;
+use crate::search::replacement::Holder;
 
 /// After an evaluation, a Secret waits one second before the next for every so many objects that concern it. That
 /// bounds the work for a Secret that all pods share, however often they change.
@@ -403,7 +406,16 @@ impl State {
             Some(Lag::Older(source)) if is_equal(source) => None,
             other => other.as_ref(),
         };
-        (outline.is_some() || inventory.expected().contains(key))
-            .then(|| Status::forecast(inventory, options, key, outline.as_ref(), &records, lag, now))
+
+        inventory.now = Timestamp::from_second(now).unwrap_or(Timestamp::MAX);
+        let contents = entry.secret.as_ref().and_then(|it| it.credentials.as_deref());
+        let reminders = outline.as_ref().zip(contents).map(|(outline, contents)| {
+            Reminders::new(&Holder { key, outline, contents, inventory: &inventory }, &records, options)
+        });
+        (outline.is_some() || inventory.expected().contains(key)).then(|| {
+            let (status, due) =
+                Status::forecast(inventory, options, key, outline.as_ref(), &records, lag, now);
+            (Status { reminders: reminders.unwrap_or_default(), ..status }, due)
+        })
     }
 }

@@ -6,6 +6,7 @@ use coffer_inventory::secret::{Outline, lifetimes};
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
+use super::reminders::Reminders;
 use crate::evaluate::judge;
 use crate::output::standing::Standing;
 use crate::report::row::{self, ListedSecret};
@@ -30,6 +31,8 @@ pub(super) struct Status {
     pub(super) changed: Option<i64>,
     /// The expiry of a certificate, if that is near or past.
     pub(super) expiring: Option<i64>,
+    /// These are not forecast, so they can be up to [`HORIZON`] late.
+    pub(super) reminders: Reminders,
 }
 
 impl Status {
@@ -120,6 +123,7 @@ impl Status {
                 .or(is_orphaned.then_some("orphaned")),
             changed: secret.and_then(|secret| secret.timeline.last_change()),
             expiring: expiry.filter(|expiry| judge::certificate(*expiry, inventory, options).is_some()),
+            reminders: Reminders::default(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use coffer_inventory::secret::contents::Contents;
 use coffer_inventory::secret::lifetimes::Companion;
 use coffer_inventory::secret::{Outline, Secret};
 use coffer_restart::content::Content;
@@ -27,6 +28,8 @@ pub(super) struct Watched {
     fingerprints: Box<[Fingerprint]>,
     /// The content for the comparison with a restart record, which has its own fingerprint key and can arrive later.
     pub(super) content: Option<Content>,
+    /// Its credentials, if it has any and its data was read.
+    pub(super) credentials: Option<Box<Contents>>,
     /// The parsed record, if this Secret is a restart record.
     pub(super) record: Option<Box<Record>>,
     pub(super) mirroring: Option<Box<Mirroring>>,
@@ -50,6 +53,9 @@ impl Watched {
         Self {
             fingerprints: secret.data.values().map(|it| Fingerprint(key.0.hash_one(it.expose()))).collect(),
             content: has_content.then(|| Content::new(&secret)),
+            credentials: Some(Contents::of(&secret, &key.0))
+                .filter(|it| !it.credentials.is_empty())
+                .map(Box::new),
             record: Record::parse(&secret).map(Box::new),
             mirroring: Mirroring::of(&secret, table),
             is_hidden: secret.is_internal() || secret.is_companion() || companion.is_some(),

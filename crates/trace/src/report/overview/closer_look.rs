@@ -1,5 +1,4 @@
-//! The rows of a listing that need requests of their own: to containers whose value is uncertain, or to stores for an
-//! age.
+//! The rows of a listing that need requests of their own, to containers whose value is uncertain.
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::Evaluator;
@@ -11,7 +10,6 @@ use kube::Client;
 
 use crate::report::age::KeyDates;
 use crate::report::row::{ListedSecret, Records, row};
-use crate::search::comparison;
 use crate::search::options::Options;
 
 /// The most Secrets that are examined at once.
@@ -22,12 +20,10 @@ pub(super) struct Draft {
     key: ObjectKey,
     outline: Outline,
     records: Records,
-    dates: KeyDates,
     /// The indexes of the uses by pods whose value is in doubt, and that `--verify` reads in their containers.
     uncertain: Vec<usize>,
     /// The Secret with its values, which is kept only if there are uses to verify.
     secret: Option<Secret>,
-    queries_stores: bool,
 }
 
 impl Draft {
@@ -55,24 +51,16 @@ impl Draft {
             }
         }
 
-        Self {
-            queries_stores: options.dates_versions && !inventory.writers(&key).is_empty(),
-            dates: KeyDates::new(&outline.timeline, records.rotated),
-            secret: Some(secret).filter(|_| !uncertain.is_empty()),
-            key,
-            outline,
-            records,
-            uncertain,
-        }
+        Self { secret: Some(secret).filter(|_| !uncertain.is_empty()), key, outline, records, uncertain }
     }
 
     pub(super) fn needs_requests(&self) -> bool {
-        self.queries_stores || !self.uncertain.is_empty()
+        !self.uncertain.is_empty()
     }
 
     pub(super) fn row(&self, inventory: &Inventory, options: &Options) -> ListedSecret {
         let mut listed = row(inventory, options, &self.key, Some(&self.outline), &self.records);
-        listed.age = self.dates.age();
+        listed.age = KeyDates::new(&self.outline.timeline, self.records.rotated).age();
         listed
     }
 
@@ -88,53 +76,31 @@ impl Draft {
             }
         }
     }
-
-    /// Dates the keys by their versions in the stores, and returns whether all stores could be read.
-    async fn query_stores(&mut self, client: &Client, inventory: &Inventory, options: &Options) -> bool {
-        let mut is_complete = true;
-        for external in inventory.writers(&self.key) {
-            // The Secret has other values than the spec describes, so the store's dates do not apply.
-            if external.source.outdated || external.was_edited(Some(&self.outline)) {
-                continue;
-            }
-            let Some(versions) = comparison::version_dates(client, options, external).await else {
-                is_complete = false;
-                continue;
-            };
-            let has_arrived = |created: &i64| Some(*created) <= external.refreshed();
-            self.dates.add_versions(|key| versions.of(key).map(|it| it.as_second()).filter(has_arrived));
-        }
-        is_complete
-    }
 }
 
-/// Completes the rows that need requests of their own, to containers or stores. Also returns the number of Secrets
-/// whose stores could not be read.
+/// Completes the rows that need requests of their own.
 pub(super) async fn rows(
     drafts: Vec<Draft>,
     client: &Client,
     inventory: &Inventory,
     options: &Options,
-) -> (Vec<ListedSecret>, usize) {
+) -> Vec<ListedSecret> {
     let total = drafts.len();
     let examine = |mut draft: Draft| {
         async move {
             draft.verify(client, inventory, options).await;
-            let is_unread = draft.queries_stores && !draft.query_stores(client, inventory, options).await;
-            (draft.row(inventory, options), is_unread)
+            draft.row(inventory, options)
         }
         .boxed()
     };
     let mut results = stream::iter(drafts).map(examine).buffer_unordered(CONCURRENT);
 
     let mut rows = Vec::new();
-    let mut unread = 0;
-    while let Some((row, is_unread)) = results.next().await {
+    while let Some(row) = results.next().await {
         rows.push(row);
-        unread += usize::from(is_unread);
         if let Some(listener) = &options.on_progress {
             listener(rows.len() as u64, total as u64);
         }
     }
-    (rows, unread)
+    rows
 }

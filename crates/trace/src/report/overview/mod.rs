@@ -8,8 +8,8 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Scope, Search};
-use coffer_inventory::secret::Secret;
 use coffer_inventory::secret::lifetimes::Companion;
+use coffer_inventory::secret::{Outline, Secret};
 use coffer_inventory::verdict::Verdict;
 use coffer_model::annotations::rotation::COMPANION_TYPE;
 use coffer_restart::record::Record;
@@ -40,14 +40,13 @@ pub fn listing<'a>(
 ) -> BoxFuture<'a, Result<Listing, Error>> {
     Box::pin(async move {
         // List the pods and other objects that use Secrets. `absent` begins with every Secret that they expect, and
-        // loses each one that is seen below. `records` has the rotations and restarts under way for each Secret.
+        // loses each one that is seen below. `own` has the rotations and restarts under way for each Secret.
         let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::for_secrets()).await;
         let mut absent = inventory.expected();
-        let OwnSecrets { mut records, restarts, is_partial } =
-            OwnSecrets::read(client, namespace, options).await?;
+        let mut own = OwnSecrets::read(client, namespace, options).await?;
 
-        // `visit` turns each Secret into a row as it is listed, or into a draft if its row takes further requests, such
-        // as to a store. Coffer's own Secrets get no row.
+        // `visit` turns each Secret into a row as it is listed, or into a draft if its row takes further requests to
+        // containers. Coffer's own Secrets get no row.
         let mut rows = Vec::new();
         let mut drafts = Vec::new();
         let mut mirrors = Mirrors::default();
@@ -65,18 +64,14 @@ pub fn listing<'a>(
             if options.mode().waits() {
                 options.copies.date(&key, &mut outline.timeline);
             }
-            // The namespace's record of restarts dates the values more exactly than the metadata does.
-            if let Some(record) = restarts.get(&key.namespace) {
-                record.date(&secret, &mut outline.timeline);
-                outline.timeline.merge_earlier_values();
-            }
+            own.date(&secret, &mut outline);
 
             let mirroring = Mirroring::of(&secret, &options.reference_table);
             mirrors.replace(&key, mirroring.as_deref(), Some(&outline.timeline));
             // The Secret is not kept, so save what the search for references will need from it: the holders that its
             // metadata implies, such as its owner, and those that a person has acknowledged as harmless.
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
-            let records = records.remove(&key).unwrap_or_default();
+            let records = own.take_records(&key);
             from_metadata.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
 
             let draft = Draft::new(secret, outline, records, &inventory, options);
@@ -87,24 +82,10 @@ pub fn listing<'a>(
             }
         };
 
-        // List the Secrets, and then complete the drafts. `unread` counts the Secrets whose stores were not read.
-        let mut path = format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED);
-        if let Some(selector) = &options.selector {
-            path.push_str("&labelSelector=");
-            percent_encode(selector, &mut path);
-        }
-        list::each(client, &path, &mut visit).await?;
-        let (examined, unread) = closer_look::rows(drafts, client, &inventory, options).await;
-        rows.extend(examined);
-
-        // Fail for a misspelt namespace, in which a list is empty rather than an error.
-        if rows.is_empty()
-            && !namespace.is_empty()
-            && let Err(Error::Api(status)) =
-                list::get::<IgnoredAny>(client, &NAMESPACES.path("", namespace, "")).await
-            && status.code == 404
-        {
-            return Err(Error::Api(status));
+        list::each(client, &selected_secrets(namespace, options), &mut visit).await?;
+        rows.extend(closer_look::rows(drafts, client, &inventory, options).await);
+        if rows.is_empty() {
+            require_namespace(client, namespace).await?;
         }
 
         // The Secrets that are referenced and do not exist get rows too.
@@ -117,7 +98,7 @@ pub fn listing<'a>(
         let scope = Scope::new([namespace], &options.searched_namespaces);
         let wanted = from_metadata.keys().cloned().collect();
         let mut matches = holders::search(client, &scope, options, &wanted, &[]).await;
-        if is_partial {
+        if own.is_partial {
             matches.gaps.push(under_way::UNREAD.to_owned());
         }
         for listed in &mut rows {
@@ -139,13 +120,13 @@ pub fn listing<'a>(
 
         // Give each problem the command that fixes it, and sum up.
         rows.iter_mut().for_each(|listed| listed.advise(&inventory, options));
-        Ok(Listing { unread_stores: unread, ..conclude(rows, inventory, matches, options, namespace) })
+        Ok(conclude(rows, inventory, matches, options, namespace))
     })
 }
 
 /// The companions and the restart records. They are listed first, so that no other Secret has to be kept.
 #[derive(Default)]
-struct OwnSecrets {
+pub(super) struct OwnSecrets {
     records: BTreeMap<ObjectKey, Records>,
     /// The restart record of each namespace.
     restarts: BTreeMap<String, Record>,
@@ -154,7 +135,7 @@ struct OwnSecrets {
 }
 
 impl OwnSecrets {
-    async fn read(client: &Client, namespace: &str, options: &Options) -> Result<Self, Error> {
+    pub(super) async fn read(client: &Client, namespace: &str, options: &Options) -> Result<Self, Error> {
         let mut own = Self::default();
         let mut add_companion = |secret: Secret| {
             if let Some(companion) = Companion::of(&secret) {
@@ -181,6 +162,40 @@ impl OwnSecrets {
         }
         Ok(own)
     }
+
+    /// Dates the values of `secret` by its namespace's record of restarts, which is more exact than its metadata.
+    pub(super) fn date(&self, secret: &Secret, outline: &mut Outline) {
+        if let Some(record) = self.restarts.get(&secret.key().namespace) {
+            record.date(secret, &mut outline.timeline);
+            outline.timeline.merge_earlier_values();
+        }
+    }
+
+    pub(super) fn take_records(&mut self, secret: &ObjectKey) -> Records {
+        self.records.remove(secret).unwrap_or_default()
+    }
+}
+
+/// Returns the path that lists the Secrets with the labels that `options` select.
+pub(super) fn selected_secrets(namespace: &str, options: &Options) -> String {
+    let mut path = format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED);
+    if let Some(selector) = &options.selector {
+        path.push_str("&labelSelector=");
+        percent_encode(selector, &mut path);
+    }
+    path
+}
+
+/// Fails for a misspelt namespace, in which a list is empty rather than an error.
+pub(super) async fn require_namespace(client: &Client, namespace: &str) -> Result<(), Error> {
+    if !namespace.is_empty()
+        && let Err(Error::Api(status)) =
+            list::get::<IgnoredAny>(client, &NAMESPACES.path("", namespace, "")).await
+        && status.code == 404
+    {
+        return Err(Error::Api(status));
+    }
+    Ok(())
 }
 
 /// Returns the path that lists the Secrets whose `field` has this `value`.
@@ -226,7 +241,7 @@ fn conclude(
 
     searched.extend(matches.searched);
     let summary = Summary::new(&result, &not_checked).to_string();
-    Listing { verdict, summary, result, not_checked, searched, secrets, unread_stores: 0 }
+    Listing { verdict, summary, result, not_checked, searched, secrets }
 }
 
 #[cfg(test)]

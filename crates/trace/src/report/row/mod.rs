@@ -55,10 +55,6 @@ pub struct Listing {
     pub searched: Vec<Search>,
     /// The Secrets that exist or are referenced, by namespace and name.
     pub secrets: Vec<ListedSecret>,
-    /// The number of Secrets whose stores could not be read for the dates of their values. It stays zero without
-    /// [`Options::dates_versions`].
-    #[serde(skip)]
-    pub unread_stores: usize,
 }
 
 /// One Secret in a [`Listing`].
@@ -165,6 +161,8 @@ pub(crate) struct Records {
     pub(crate) expires: Option<i64>,
     /// When a rotation created the Secret's current values, and how that is known.
     pub(crate) rotated: Option<(i64, Basis)>,
+    /// When the operator will issue the next credential.
+    pub(crate) next: Option<i64>,
     /// The verdicts that `--verify` has read in containers, by the index of the pod's use of the Secret.
     pub(crate) verified: BTreeMap<usize, Consumer>,
 }
@@ -176,6 +174,12 @@ impl Records {
         self.rotation = rotations.min_by_key(|it| (!it.stuck, it.stage));
         self.expires = self.expires.into_iter().chain(companion.expires).min();
         self.rotated = self.rotated.into_iter().chain(companion.created).min_by_key(|(time, _)| *time);
+        self.next = self.next.into_iter().chain(companion.rotation.next.map(|it| it.as_second())).min();
+    }
+
+    /// Whether a rotation needs a person.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.rotation.as_ref().is_some_and(|it| it.stuck)
     }
 }
 

@@ -4,6 +4,18 @@
 //! look like its copy, with a PushSecret, a store or a record. So an object elsewhere is searched only if it names its
 //! source itself, and has no other. Any other declared copy is evaluated by the times of its changes. Of the remaining
 //! objects, only whole values are compared (see `values::whole`), and those that have one are [`HiddenCopies`].
+//!
+//! | Object in another namespace | Blocks the rotation of an isolated namespace |
+//! |---|---|
+//! | A mirror that names its source, or a reader through the `kubernetes` provider that has no other source | Until it and its pods have the new value |
+//! | Another declared copy that an ExternalSecret or a PushSecret writes | Until that has synced since the change or its push, and the pods are current. With a pinned version, until you acknowledge it. |
+//! | Another mirror, or a Secret that this rotation has named before | Until the rotated keys have changed in it, or any key if it has other names, and its pods are current |
+//! | An object that refers to the Secret by name | Until you acknowledge it |
+//! | A Secret, a ConfigMap or a pod's variable with a whole value | Until it has lost the earlier value, and its pods are current |
+//! | A hand-made copy of a short value, or inside a longer text | Never, so it loses its credential. |
+//!
+//! At most four whole values are compared for each credential, first those whose keys name a credential, and those of
+//! at most eight earlier credentials. A deadline or an emergency overrides the wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -26,6 +26,7 @@ use crate::output::summary::{self, Summary};
 use crate::search::holders;
 use crate::search::holders::literals::{self, Parts};
 use crate::search::options::Options;
+use crate::search::replacement::ReplacementAdvice;
 
 /// The result of a search for one value, with every location that has it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -57,6 +58,10 @@ pub struct Location {
     pub keys: Vec<String>,
     /// For a Secret, the workloads whose pods use it.
     pub workloads: Vec<String>,
+    /// Whether it is one of Coffer's own records.
+    pub internal: bool,
+    /// What to do so that the object no longer has the value. It is empty for one of Coffer's own records.
+    pub next: String,
 }
 
 /// Searches all namespaces for one value, or only `namespace` if that is forbidden. `values` has the forms that the
@@ -71,6 +76,7 @@ pub fn locate<'a>(
         // `visit` searches one object of any kind, which it gets in the form of a Secret. It adds the keys that have
         // the value to `found`, and what it cannot search to `unread`.
         let mut found = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut advice = BTreeMap::new();
         let mut unread = Vec::new();
         let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
             let key = object.key();
@@ -88,6 +94,9 @@ pub fn locate<'a>(
                 let parts = [&settings, &records].into_iter().flat_map(Views::of);
                 let found = parts.filter(|(_, views)| values.iter().any(|it| it.is_in(views)));
                 keys.extend(found.map(|(part, _)| part.to_owned()));
+            }
+            if !keys.is_empty() && kind == SECRETS.kind {
+                advice.insert(key.clone(), ReplacementAdvice::new(object));
             }
             if !keys.is_empty() {
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
@@ -116,12 +125,21 @@ pub fn locate<'a>(
         let mut locations = Vec::new();
         let mut not_checked = BTreeSet::new();
         for group in found.chunk_by(|one, other| one.0 == other.0 && one.1.namespace == other.1.namespace) {
-            let resources: &[_] = if group[0].0 == SECRETS.kind { &[PODS, kinds::REPLICA_SETS] } else { &[] };
+            let resources: &[_] = if group[0].0 == SECRETS.kind {
+                &[PODS, kinds::REPLICA_SETS, kinds::EXTERNAL_SECRETS]
+            } else {
+                &[]
+            };
             let inventory = Inventory::read(client, &*options.clock, &group[0].1.namespace, resources).await;
             if inventory.failure(&PODS).is_some() {
                 not_checked.insert("the users of some Secrets".to_owned());
             }
-            locations.extend(group.iter().map(|(kind, key, keys)| location(&inventory, kind, key, keys)));
+            locations.extend(group.iter().map(|(kind, key, keys)| {
+                let advice = advice.get(key).filter(|_| kind == SECRETS.kind);
+                let next = next_step(advice, (kind, key, keys), &inventory, options);
+                let internal = advice.is_some_and(ReplacementAdvice::is_internal);
+                Location { internal, next, ..location(&inventory, kind, key, keys) }
+            }));
         }
 
         // Decide the verdict. Finding nothing proves little if something was unread, or if the given file has several
@@ -195,6 +213,38 @@ fn keys_with(values: &[Value], object: &Secret) -> Option<(Vec<String>, bool)> {
     Some((found.map(str::to_owned).collect(), entries.iter().any(|(_, views)| views.is_cut)))
 }
 
+/// What to do about the value in the `keys` of an object. `advice` is that for a Secret.
+fn next_step(
+    advice: Option<&ReplacementAdvice>,
+    (kind, object, keys): (&str, &ObjectKey, &[String]),
+    inventory: &Inventory,
+    options: &Options,
+) -> String {
+    let name = format!("{}/{}", kind.to_lowercase(), object.name);
+    match (advice, keys.iter().find(|it| *it != LAST_APPLIED)) {
+        (Some(advice), _) if advice.is_internal() => String::new(),
+        (_, None) => {
+            let removal = format!("{LAST_APPLIED}-");
+            format!("run: {}", options.command("kubectl", &object.namespace, &["annotate", &name, &removal]))
+        }
+        (Some(advice), _) if advice.secret_type() == HELM_RELEASE => {
+            "change the release's values; a rollback to this revision would bring the value back".to_owned()
+        }
+        (Some(advice), Some(key)) => advice.to_replace(key, inventory, options),
+        (None, _) if kind == "ConfigMap" => {
+            let restart = ["restart", &name, "--files-read-once", "--wait"];
+            format!(
+                "replace it in the manifest, then run: {}",
+                options.command("coffer", &object.namespace, &restart)
+            )
+        }
+        (None, _) => {
+            "replace it in the manifest that creates this object, preferably with a reference to a Secret"
+                .to_owned()
+        }
+    }
+}
+
 fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {
     let workloads: BTreeSet<ObjectRef> = inventory
         .users(key)
@@ -207,5 +257,7 @@ fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String])
         object: format!("{kind}/{}", key.name),
         keys: keys.to_vec(),
         workloads: workloads.iter().map(ToString::to_string).collect(),
+        internal: false,
+        next: String::new(),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn by_output(
     match global.output {
         Output::Table => put(table),
         Output::Name => put(names),
-        Output::Json | Output::Yaml => put(&document(data, global.output)?),
+        Output::Json | Output::Yaml | Output::Csv => put(&document(data, global.output)?),
     }
 }
 

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 /// How many up-to-date copies a report lists, unless it is verbose.
 const MAX_CURRENT_COPIES: usize = 5;
 /// The width to which the summary line is shortened, unless the report is verbose.
-const SUMMARY_WIDTH: usize = 120;
+pub(crate) const SUMMARY_WIDTH: usize = 120;
 
 /// Formats the report on one Secret or ConfigMap. With `verbose`, it lists every copy and every resource searched.
 pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool) -> String {
@@ -113,11 +113,14 @@ pub(crate) fn render_briefly(traces: &Traces, now: Timestamp, paint: Paint) -> S
 /// Formats the result of a search for a value, with a row for each object that contains it.
 pub(crate) fn locations(found: &Locations, paint: Paint, verbose: bool) -> String {
     let mut printer = Printer::new(paint);
-    let rows = found
-        .locations
+    let (records, others): (Vec<_>, Vec<_>) = found.locations.iter().partition(|it| it.internal && !verbose);
+    let rows = others
         .iter()
         .map(|it| cells(&[&it.namespace, &it.object, &it.keys.join(","), &it.workloads.join(",")]));
     printer.table("", &["NAMESPACE", "OBJECT", "KEYS", "USED BY"], rows.collect());
+    if !records.is_empty() {
+        printer.line(&format!("It is in {} of Coffer's own records; -v lists them.", records.len()));
+    }
     for search in found.searched.iter().filter(|search| search.result == SearchResult::Failed) {
         printer.marked("?", &format!("the list of {} failed: {}", search.resource, search.message));
     }
@@ -129,6 +132,14 @@ pub(crate) fn locations(found: &Locations, paint: Paint, verbose: bool) -> Strin
         &Summary::new(&found.result, &found.not_checked),
         verbose,
     );
+
+    if !found.locations.is_empty() {
+        printer.line("");
+        printer.line("If it has leaked, replace it in each place, and then revoke it at its issuer.");
+    }
+    for location in others.iter().filter(|it| !it.next.is_empty()) {
+        printer.line(&format!("  {} in {}: {}", location.object, location.namespace, location.next));
+    }
     printer.text
 }
 

@@ -1,5 +1,7 @@
 //! The state and its metrics, fed with objects as the watches feed them.
 
+mod reminders;
+
 use std::collections::HashMap;
 
 use coffer_inventory::kinds::{CRON_JOBS, DEPLOYMENTS, EXTERNAL_SECRETS, NODES, REPLICA_SETS};

@@ -1,0 +1,309 @@
+//! Decides which values of a Secret are credentials, and of which kind. Pure.
+//!
+//! A value's format counts first: PEM, a kubeconfig, a JWT or a password hash. Then the name of its key decides. Any
+//! other text is searched for the credentials inside it, and a single random word counts as a token.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, RandomState};
+
+use coffer_providers::contract::SecretMap;
+use coffer_providers::login::connection_string::ConnectionString;
+use coffer_types::SecretBytes;
+use memchr::memmem;
+
+use super::assignment::{is_template, until};
+use super::kind::{Hint, Kind, is_among, names_database_login};
+use super::validity::{self, ENCODED_PEM, Pem, Validity};
+use super::{Clue, MAX_EACH, basic_password, is_indirect, within};
+use crate::words::split;
+
+/// The most credentials that are listed for one key. One more, which is unreadable, stands for the rest.
+pub const MAX_PER_KEY: usize = MAX_EACH - 1;
+/// The length from which a run of letters and digits counts as random.
+const MIN_RANDOM_BYTES: usize = 20;
+const HASH_PREFIXES: [&str; 9] = ["$2a$", "$2b$", "$2y$", "$apr1$", "$argon2", "$1$", "$5$", "$6$", "{SHA}"];
+/// The values that switch a setting, or leave it unset.
+const KEYWORDS: &str = "true false yes no on off null nil none ~ {} [] | |- > >- { [ \"\" ''";
+/// The words that distinguish the names of a certificate's files, as in `tls.crt` and `tls.key`.
+const FILE_WORDS: &str = "cert certificate chain crt key pem private";
+
+/// One credential in a Secret, without its value.
+#[derive(Clone)]
+pub struct Found {
+    pub key: String,
+    /// Its line, if the key has several. The name of a setting is not kept, because it can be part of a value.
+    pub line: Option<usize>,
+    pub kind: Kind,
+    pub validity: Validity,
+    /// Whether the key has more than this credential, as a URL does.
+    pub is_embedded: bool,
+    /// Whether it seems to be a database login or an access key, which `coffer setup` can make rotate.
+    pub can_be_set_up: bool,
+    /// A keyed hash, which is equal for the copies of a credential. It must not leave the process.
+    pub identity: u64,
+}
+
+/// A credential with its value.
+struct Item {
+    kind: Kind,
+    value: SecretBytes,
+    validity: Validity,
+}
+
+impl Item {
+    fn new(kind: Kind, value: &[u8]) -> Self {
+        let is_hash = HASH_PREFIXES.iter().any(|it| value.starts_with(it.as_bytes()));
+        let kind = if is_hash { Kind::PasswordHash } else { kind };
+        Self { kind, value: value.to_vec().into(), validity: Validity::default() }
+    }
+
+    fn unreadable(kind: Kind, value: &[u8]) -> Self {
+        Self { validity: Validity::UNREADABLE, ..Self::new(kind, value) }
+    }
+
+    fn dated(kind: Kind) -> impl Fn((SecretBytes, Validity)) -> Self {
+        move |(value, validity)| Self { kind, value, validity }
+    }
+}
+
+/// Finds the credentials in the `data` of the Secret `name`. `hasher` has the key of their identities.
+pub fn credentials(name: &str, data: &SecretMap, hasher: &RandomState) -> Vec<Found> {
+    let mut files = Vec::new();
+    let mut items = Vec::new();
+    for (key, value) in data.iter().filter(|(_, value)| !value.expose().trim_ascii().is_empty()) {
+        let text = without_comments(value.expose());
+        if let Some(users) = validity::kubeconfig(value.expose()) {
+            items.push((key, Vec::from_iter(users.into_iter().map(Item::dated(Kind::Kubeconfig)))));
+            continue;
+        }
+        let pem = Pem::find(text.expose());
+        items.push((key, in_value(key, hint(name, key, data), text.expose().trim_ascii(), &pem)));
+        if pem.has_certificate() || !pem.keys.is_empty() {
+            files.push((key, pem));
+        }
+    }
+
+    let certificates = certificates(&files);
+    // cert-manager adds keystores with the same certificate.
+    if certificates.iter().any(|(_, it)| it.kind == Kind::Certificate) {
+        items.iter_mut().for_each(|(_, of_key)| of_key.retain(|it| it.kind != Kind::Keystore));
+    }
+    for (key, item) in certificates {
+        if let Ok(at) = items.binary_search_by_key(&key, |(key, _)| key) {
+            items[at].1.push(item);
+        }
+    }
+    items
+        .into_iter()
+        .flat_map(|(key, of_key)| describe(name, key, data[key].expose(), of_key, hasher))
+        .collect()
+}
+
+/// Reduces the `items` of one key, which has `text`, to their descriptions.
+fn describe(secret: &str, key: &str, text: &[u8], mut items: Vec<Item>, hasher: &RandomState) -> Vec<Found> {
+    let mut seen = BTreeSet::new();
+    items.retain(|it| seen.insert(hasher.hash_one(it.value.expose())));
+    if MAX_PER_KEY < items.len() {
+        items.truncate(MAX_PER_KEY);
+        items.push(Item::unreadable(Kind::Other, text));
+    }
+
+    let has_lines = text.trim_ascii().contains(&b'\n');
+    let describe = |Item { kind, value, validity }| {
+        let is_embedded = value.expose() != text.trim_ascii();
+        let has_line = is_embedded && has_lines && !matches!(kind, Kind::Certificate | Kind::PrivateKey);
+        let offset = has_line.then(|| memmem::find(text, value.expose())).flatten();
+        let can_be_set_up = match kind {
+            Kind::AccessKey => !is_embedded,
+            Kind::Password if is_embedded => is_connection_string(text),
+            Kind::Password => names_database_login(secret, key),
+            _ => false,
+        };
+        Found {
+            key: key.to_owned(),
+            line: offset.map(|at| 1 + memchr::memchr_iter(b'\n', &text[..at]).count()),
+            kind,
+            validity,
+            is_embedded,
+            can_be_set_up,
+            identity: hasher.hash_one(value.expose()),
+        }
+    };
+    items.into_iter().map(describe).collect()
+}
+
+/// What the name of `key` says about its value, given the Secret's own name and its other keys.
+fn hint(secret: &str, key: &str, data: &SecretMap) -> Hint {
+    match Hint::of(key) {
+        Hint::AccessKey if data.keys().any(|it| it.to_lowercase().contains("secret")) => Hint::NoCredential,
+        Hint::AccessKey => Hint::Credential(Kind::Key),
+        // Many Secrets have "secret" in their name, whatever they hold.
+        Hint::None if data.len() == 1 && !key.contains('.') => {
+            match Hint::of(&secret.replace("secret", "")) {
+                named @ Hint::Credential(_) => named,
+                _ => Hint::None,
+            }
+        }
+        other => other,
+    }
+}
+
+/// The credentials in one value, other than the certificates and private keys of `pem`.
+fn in_value(key: &str, hint: Hint, text: &[u8], pem: &Pem) -> Vec<Item> {
+    let named = if let Hint::Credential(kind) = hint { Some(kind) } else { None };
+    if key == "tls.crt" && !pem.has_certificate() {
+        return vec![Item::unreadable(Kind::Certificate, text)];
+    }
+    if text.contains(&0) || str::from_utf8(text).is_err() && is_keystore(key) {
+        let keystore = is_keystore(key).then(|| Item::unreadable(Kind::Keystore, text));
+        return Vec::from_iter(keystore.or_else(|| Some(Item::new(named?, text))));
+    }
+    let public = [b"ssh-rsa ", b"ssh-ed25519 ".as_slice(), b"ecdsa-sha2-"];
+    let is_pem = text.starts_with(b"-----BEGIN ") || text.starts_with(ENCODED_PEM);
+    if is_pem || public.iter().any(|it| text.starts_with(it)) {
+        return Vec::new();
+    }
+
+    let tokens =
+        validity::jwts(text).take(MAX_EACH).map(|(token, validity)| (token.to_vec().into(), validity));
+    let mut items = Vec::from_iter(tokens.map(Item::dated(Kind::Jwt)));
+    items.extend(password_hashes(text).take(MAX_EACH));
+    let is_url = memmem::find(until(text, b" \n"), b"://").is_some();
+    let is_structured =
+        is_url || text.contains(&b'\n') || text.starts_with(b"{") || is_connection_string(text);
+    if named.is_none() || is_structured {
+        items.extend(embedded(text));
+    }
+
+    // A path has several slashes, whereas a random password can start with one.
+    let is_path = is_indirect(text) && 1 < memchr::memchr_iter(b'/', text).count();
+    let is_document = text.starts_with(b"{\"") || text.contains(&b'\n') && text.contains(&b' ');
+    if items.is_empty() && pem.keys.is_empty() && !(is_url || is_path || is_document || is_unset(text)) {
+        let is_token = hint == Hint::None && !text.iter().any(u8::is_ascii_whitespace) && is_random(text);
+        items.extend(named.or(is_token.then_some(Kind::Token)).map(|kind| Item::new(kind, text)));
+    }
+    items
+}
+
+/// The credentials inside a URL, a connection string or a configuration file.
+fn embedded(text: &[u8]) -> Vec<Item> {
+    let found = within(text);
+    let has_secret = found.iter().any(|(clue, _)| clue.to_string().to_lowercase().contains("secret"));
+    let kind = |clue: &Clue, value: &SecretBytes| match clue {
+        Clue::Login => (!text.starts_with(b"mailto:")).then_some(Kind::Password),
+        Clue::User => Some(Kind::Token),
+        Clue::Directive(word) => is_setting(text, word).then_some(Kind::Password),
+        Clue::Quotes => None,
+        Clue::Name(name) => match name.as_str() {
+            "Basic" | "registry" => Some(Kind::Password),
+            // A registry's login is found again after decoding.
+            "auth" if basic_password(value).is_some() => None,
+            _ => match Hint::of(name) {
+                Hint::Credential(kind) => Some(kind),
+                Hint::AccessKey => (!has_secret).then_some(Kind::Key),
+                Hint::NoCredential | Hint::None => None,
+            },
+        },
+    };
+
+    let literals = found.iter().filter(|(_, value)| is_literal(value.expose().trim_ascii()));
+    let items =
+        literals.filter_map(|(clue, value)| Some(Item::new(kind(clue, value)?, value.expose().trim_ascii())));
+    items.chain(webhooks(text).take(MAX_EACH)).collect()
+}
+
+/// Whether the directive `word` starts a line or is part of a `.netrc`, rather than of a sentence.
+fn is_setting(text: &[u8], word: &str) -> bool {
+    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_start);
+    lines.any(|line| line.starts_with(format!("{word} ").as_bytes()) || line.starts_with(b"machine "))
+}
+
+/// Whether a setting's value is the credential itself, and no variable, call, placeholder or number.
+fn is_literal(value: &[u8]) -> bool {
+    let name = value.iter().take_while(|it| it.is_ascii_alphabetic() || b"_.".contains(it)).count();
+    let is_call = 3 <= name && matches!(value[name..], [b'(' | b'[', b'"' | b'\'' | b')' | b'$', ..]);
+    let is_variable = matches!(value, [b'$', rest @ ..] if rest.iter().all(|it| it.is_ascii_alphanumeric() || b"_{}\"".contains(it)));
+    let is_placeholder =
+        matches!(value, [b'<', .., b'>'] | [b'%', .., b'%'] | [b'`', ..] | [b'$', b'_', b'_', ..]);
+    let is_number = value.len() <= 4 && value.iter().all(u8::is_ascii_digit);
+    let is_pem = value.starts_with(ENCODED_PEM) || memmem::find(value, b"-----BEGIN").is_some();
+    !(is_call || is_variable || is_placeholder || is_number || is_pem || is_unset(value))
+}
+
+fn is_unset(value: &[u8]) -> bool {
+    let is_keyword = KEYWORDS.split(' ').any(|it| it.as_bytes().eq_ignore_ascii_case(value));
+    value.is_empty() || is_keyword || is_template(value) && matches!(value.last(), Some(b'}' | b')'))
+}
+
+fn is_random(text: &[u8]) -> bool {
+    let mut runs = text.split(|it| !it.is_ascii_alphanumeric() && !b"+/".contains(it));
+    runs.any(|run| {
+        let changes = run.windows(2).filter(|it| it[0].is_ascii_lowercase() != it[1].is_ascii_lowercase());
+        MIN_RANDOM_BYTES <= run.len() && run.len() <= 4 * changes.count()
+    })
+}
+
+fn is_connection_string(text: &[u8]) -> bool {
+    str::from_utf8(text).is_ok_and(|text| ConnectionString::parse(text).is_some())
+}
+
+fn is_keystore(key: &str) -> bool {
+    let words = split(key);
+    words.last().is_some_and(|it| is_among(it, "jks keystore p12 pfx")) && !words.concat().contains("trust")
+}
+
+/// The hashes in the lines `USER:HASH` of an htpasswd file.
+fn password_hashes(text: &[u8]) -> impl Iterator<Item = Item> {
+    let hashes = text.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b':').nth(1));
+    hashes.map(|it| Item::new(Kind::Other, it.trim_ascii_end())).filter(|it| it.kind == Kind::PasswordHash)
+}
+
+/// The URLs of incoming webhooks, whose path is their credential.
+fn webhooks(text: &[u8]) -> impl Iterator<Item = Item> {
+    let words = text.split(|it| it.is_ascii_whitespace() || b"\"'=".contains(it));
+    let urls = words.filter(|it| it.starts_with(b"https://") && memmem::find(it, b"hook").is_some());
+    urls.filter(|url| url.split(|it| *it == b'/').skip(3).any(is_random)).map(|it| Item::new(Kind::Token, it))
+}
+
+/// Blanks the comment lines of a file, which often show examples.
+fn without_comments(text: &[u8]) -> SecretBytes {
+    if !text.trim_ascii().contains(&b'\n') || str::from_utf8(text).is_err() {
+        return text.to_vec().into();
+    }
+    let is_comment =
+        |line: &[u8]| matches!(line.trim_ascii_start(), [b'#' | b';', ..] | [b'/', b'/', b' ', ..]);
+    let lines = text.split(|byte| *byte == b'\n').map(|line| if is_comment(line) { &[] } else { line });
+    Vec::from_iter(lines).join(&b'\n').into()
+}
+
+/// Joins each private key with its certificate, which is in the same file or in one with a similar name. Any other
+/// certificate is public, and counts only in `tls.crt`. Each result has the Secret's key that dates it.
+fn certificates<'a>(files: &[(&'a String, Pem)]) -> Vec<(&'a String, Item)> {
+    let stem = |key: &str| Vec::from_iter(split(key).into_iter().filter(|it| !is_among(it, FILE_WORDS)));
+    let public = files.iter().filter(|(_, pem)| pem.keys.is_empty());
+    let public = Vec::from_iter(public.map(|(key, pem)| (*key, pem, stem(key))));
+    let own = Vec::from_iter(public.iter().filter(|(.., stem)| !stem.iter().any(|it| it == "ca")));
+    let is_one_pair = files.len() - public.len() == 1 && own.len() == 1;
+
+    let mut found = Vec::new();
+    for (key, pem) in files.iter().filter(|(_, pem)| !pem.keys.is_empty()) {
+        let name = stem(key);
+        let partner = public.iter().find(|(.., stem)| *stem == name).or(is_one_pair.then(|| own[0]));
+        let (holder, leaves) = match partner {
+            Some((other, certificates, _)) if !pem.has_certificate() => (*other, certificates.leaves()),
+            _ => (*key, pem.leaves()),
+        };
+        let mut leaves = leaves.into_iter().map(Item::dated(Kind::Certificate));
+        found.extend(pem.keys.iter().map(|private| match leaves.next() {
+            Some(certificate) => (holder, certificate),
+            None => (*key, Item::new(Kind::PrivateKey, private.expose())),
+        }));
+    }
+    for (key, pem, _) in public.iter().filter(|(key, ..)| *key == "tls.crt") {
+        found.extend(pem.leaves().into_iter().take(1).map(|it| (*key, Item::dated(Kind::Certificate)(it))));
+    }
+    found
+}

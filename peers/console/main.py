@@ -51,6 +51,7 @@ def scenarios(stage: Stage) -> None:
         rotation.the_overview_shows_rotations(stage)
         pages.a_long_name_leaves_every_column_in_view(stage)
         credentials.scenarios(stage)
+        pages.credentials_are_listed_with_the_most_urgent_first(stage)
         pages.etcd_is_audited(stage)
     pages.one_namespace_is_enough(stage)
     pages.outages_are_marked_and_end(stage)

@@ -161,7 +161,7 @@ def the_namespace_stays_and_each_failure_has_a_link(stage: Stage) -> None:
         spec = {"secretStoreRef": {"name": "gone"}, "target": {"name": f"target-{number}"}}
         stage.cluster.create("search", "externalsecrets", f"index-{number}", spec=spec | {"dataFrom": [EXTRACT]})
     stage.go("/?namespace=search")
-    for tab in ["Rotations", "Keys", "Secrets", "Stores"]:
+    for tab in ["Credentials", "Rotations", "Keys", "Secrets", "Stores"]:
         page.get_by_role("link", name=tab, exact=True).click()
         expect(page.locator("#bar [aria-current]")).to_have_text(tab)
     expect(page.locator("#namespace")).to_have_value("search")
@@ -169,6 +169,26 @@ def the_namespace_stays_and_each_failure_has_a_link(stage: Stage) -> None:
     stage.shot("stores-failing")
     page.get_by_role("link", name="index-6").click()
     expect(page.locator("h1")).to_have_text("search / target-6")
+
+
+def credentials_are_listed_with_the_most_urgent_first(stage: Stage) -> None:
+    page = stage.page
+    stage.cluster.create("", "namespaces", "audit")
+    password = f"{CANARY}-audit"
+    overdue = {"annotations": {"coffer.dev/replace-by": "2020-01-01", "meta.helm.sh/release-name": MARKUP}}
+    stage.cluster.create("audit", "secrets", "licence", metadata=overdue, stringData={"key": f"{CANARY}-licence"})
+    values = {"password": password, "url": f"postgres://app:{password}@db/app"}
+    stage.cluster.create("audit", "secrets", "db", stringData=values)
+
+    stage.go("/credentials?namespace=audit")
+    expect(page.locator('td[data-label="State"]')).to_have_text(["expired", "never rotated"])
+    expect(page.locator(".listing")).to_contain_text("also in audit/db/url")
+    expect(page.locator(".listing .command")).to_contain_text("setup secret/db")
+    expect(page.locator(".listing")).to_contain_text(MARKUP)
+    expect(page.locator("main img, main script")).to_have_count(0)
+    stage.shot("credentials")
+    page.locator(".tile", has_text="expired").click()
+    expect(page.locator(".listing a.name")).to_have_text(["audit/licence"])
 
 
 def a_long_name_leaves_every_column_in_view(stage: Stage) -> None:

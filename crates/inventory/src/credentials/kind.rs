@@ -62,7 +62,7 @@ pub enum Kind {
     /// A key for signing or encryption, or another shared secret.
     Key,
     PasswordHash,
-    /// A value that only an annotation declares to be a credential.
+    /// A value that counts only because it comes from a store or has a deadline.
     Other,
 }
 

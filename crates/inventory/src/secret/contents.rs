@@ -1,18 +1,16 @@
 //! The credentials in a Secret, and what its metadata says about their replacement. Pure.
 
 use std::collections::BTreeSet;
-use std::hash::{BuildHasher as _, RandomState};
+use std::hash::RandomState;
 
 use coffer_model::annotations::replace_by::{REPLACE_BY, ReplaceBy};
-use coffer_model::annotations::{PROVENANCE_PREFIX, refresh};
+use coffer_model::annotations::{HASH_ANNOTATION, PROVENANCE_PREFIX, refresh};
 use coffer_model::hash::field_manager;
 use coffer_model::json::members;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 
 use super::Secret;
 use crate::credentials::find::{self, Found};
-use crate::credentials::kind::Kind;
-use crate::credentials::validity::Validity;
 
 /// The type of the Secrets in which Helm records its releases. Nobody rotates those, so they are left out.
 const HELM_RELEASE: &str = "helm.sh/release.v1";
@@ -43,17 +41,9 @@ impl Contents {
         }
         let replace_by = secret.annotation(REPLACE_BY).map(ReplaceBy::parse);
         let mut credentials = find::credentials(&secret.key().name, &secret.data, hasher);
-        // A reminder must not depend on the recognition of a value.
-        if credentials.is_empty() && replace_by.is_some() {
-            credentials.extend(secret.data.iter().map(|(key, value)| Found {
-                key: key.clone(),
-                line: None,
-                kind: Kind::Other,
-                validity: Validity::default(),
-                is_embedded: false,
-                can_be_set_up: false,
-                identity: hasher.hash_one(value.expose()),
-            }));
+        // Whatever a person has put into a secret store or given a deadline must not depend on being recognized.
+        if credentials.is_empty() && (replace_by.is_some() || secret.annotation(HASH_ANNOTATION).is_some()) {
+            credentials = find::presumed(&secret.data, replace_by.is_some(), hasher);
         }
 
         let entries = || secret.metadata.managed_fields.iter().flatten();

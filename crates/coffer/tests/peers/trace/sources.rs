@@ -68,8 +68,11 @@ pub(super) fn values_are_compared_whatever_the_versions_say(ns: &Namespace<'_>) 
     let age = |name: &str| {
         &old.as_array().expect("a list").iter().find(|it| it["name"] == name).expect(name)["age"]
     };
-    assert!(age("one")["basis"] == "atLeast" && age("two")["basis"] == "store", "{old}");
+    // The first store has no versions, but its value is a copy of the other's.
+    assert!(age("one")["basis"] == "store" && age("two")["basis"] == "store", "{old}");
     ns.expect("trace --all --older-than 90d", 0, &["0 older"]);
+    ns.expect("credentials", 0, &["SecretStore/v", "elsewhere"]);
+    ns.expect("credentials --older-than 90d --skip-source", 4, &["the stores of"]);
 
     bao.write("two", json!({"a": OLD, "b": OLD, "unused": NEW}));
     ns.expect("trace es one two", 0, &["the Secret has the store's values"]);

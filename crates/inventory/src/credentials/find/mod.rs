@@ -102,6 +102,21 @@ pub fn credentials(name: &str, data: &SecretMap, hasher: &RandomState) -> Vec<Fo
         .collect()
 }
 
+/// The values that stand for the credentials of a Secret in which none was recognized: the single words that their keys
+/// do not rule out. If there is none and `is_declared` says that the Secret has a credential, all values do.
+pub fn presumed(data: &SecretMap, is_declared: bool, hasher: &RandomState) -> Vec<Found> {
+    let is_possible = |key: &str, text: &[u8]| {
+        let is_word = !text.iter().any(u8::is_ascii_whitespace) && memmem::find(text, b"://").is_none();
+        is_word && is_literal(text) && Hint::of(key) != Hint::NoCredential
+    };
+    let values = || data.iter().map(|(key, value)| (key, value.expose().trim_ascii()));
+    let takes_all = is_declared && !values().any(|(key, text)| is_possible(key, text));
+    let taken = values().filter(|(key, text)| takes_all || is_possible(key, text));
+    taken
+        .flat_map(|(key, text)| describe("", key, text, vec![Item::new(Kind::Other, text)], hasher))
+        .collect()
+}
+
 /// Reduces the `items` of one key, which has `text`, to their descriptions.
 fn describe(secret: &str, key: &str, text: &[u8], mut items: Vec<Item>, hasher: &RandomState) -> Vec<Found> {
     let mut seen = BTreeSet::new();

@@ -132,6 +132,14 @@ async fn the_source_decides_the_rotation() {
 }
 
 #[tokio::test]
+async fn a_value_from_a_store_counts_whatever_its_name() {
+    let object = secret("a", (1, 1), &[("stripe", "short"), ("host", "db"), ("run.sh", "exec app")]);
+    assert!(list(vec![object.clone()]).await.is_empty());
+    let found = list(vec![annotated(object, "reconcile.external-secrets.io/data-hash", "h")]).await;
+    assert_eq!(Vec::from_iter(found.iter().map(|it| &it.location.key)), ["stripe"]);
+}
+
+#[tokio::test]
 async fn a_deadline_is_met_missed_or_unknown() {
     let date = |days: i64| ago(-days)[..10].to_owned();
     for (ages, rule, is_patched, expected) in [

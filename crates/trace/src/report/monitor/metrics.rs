@@ -144,7 +144,7 @@ impl Families {
             ),
             credential_unknown: registry.gauge(
                 "coffer_monitor_secret_credential_expiry_unknown",
-                "1 if the expiry or the deadline of one of the Secret's credentials cannot be read or worked out.",
+                "1 if the Secret's deadline, or the expiry of a credential that nothing replaces, cannot be read or worked out.",
                 &["namespace", "secret"],
             ),
         }

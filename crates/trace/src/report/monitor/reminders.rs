@@ -4,6 +4,7 @@ use coffer_inventory::credentials::kind::Kind;
 
 use crate::report::age::KeyDates;
 use crate::report::credentials::credential::{Credential, ExpiryBasis, State};
+use crate::report::credentials::place::Replacement;
 use crate::report::row::Records;
 use crate::search::options::Options;
 use crate::search::replacement::Holder;
@@ -36,7 +37,11 @@ impl Reminders {
         Self {
             expiry: first_due(ExpiryBasis::Value),
             deadline: first_due(ExpiryBasis::ReplaceBy),
-            is_unknown: credentials.iter().any(|it| it.state == State::Unknown),
+            // Whoever provides a keystore also renews it, unless a person has asked for a reminder.
+            is_unknown: credentials.iter().any(|it| {
+                it.state == State::Unknown
+                    && (Replacement::ByHand <= it.rotation || secret.contents.replace_by.is_some())
+            }),
             oldest: credentials.iter().filter_map(|it| Some(it.age?.time)).min(),
         }
     }

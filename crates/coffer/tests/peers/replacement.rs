@@ -198,7 +198,8 @@ fn nothing_is_collected_or_reported_as_absent_while_a_crd_is_unreadable() {
 
 #[test]
 fn a_silent_webhook_does_not_stop_the_collection_of_other_kinds() {
-    const DEPENDENTS: usize = 30;
+    // Ten of the batches in which the collector deletes.
+    const DEPENDENTS: usize = 320;
     let etcd = Etcd::start();
     let server = start(&etcd);
     let kubectl = server.kubectl();

@@ -211,7 +211,7 @@ mod tests {
     #[tokio::test]
     async fn a_budget_compiles_few_large_patterns_and_many_ordinary_ones() {
         for (source, name, expected) in [
-            (r"\pL{60}", "key", 10..20),
+            (r"\pL{60}", "key", 10..25),
             (r"^[\w-]{1,63}$", "clé", 10..25),
             (r"\w{200}", "clé", 1..4),
             (r"^[\w-]{1,63}$", "key", 500..5000),

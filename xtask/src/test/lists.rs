@@ -82,6 +82,8 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "restart::rotate::a_new_pod_"),
     ("coffer/peers", "restart::rotate::a_password_is_delivered_"),
     ("coffer/peers", "restart::rotate::a_rotation_outside_"),
+    // CI has the example and the holds of the command, and operator/controllers has its rules and kills.
+    ("coffer/peers", "restart::detach::"),
     // CI rotates, derives, migrates and recovers keys on real servers. keys/it has the rules.
     ("coffer/peers", "rotation::a_request_that_follows_"),
     ("coffer/peers", "rotation::a_rollback_passes_"),

@@ -32,7 +32,7 @@ const WORDS: [(&str, Kind); 11] = [
     ("seed", Kind::Key),
 ];
 /// The last words of names whose values only describe a credential, or accompany it.
-const DESCRIPTIONS: &str = "account address algorithm arn bucket checksum class command database db digest dir dn \
+const DESCRIPTIONS: &str = "account address algorithm arn bucket checksum class cmd command database db digest dir dn \
     domain email enabled endpoint env expiration expiry field file fingerprint format header host hostname id \
     identifier issuer length lifetime login method mode mtime name namespace path policy port prefix provider ref \
     region revision role scope server sha sha256 size source tenant time timeout ttl type uid uri url user \

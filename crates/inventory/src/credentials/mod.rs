@@ -64,11 +64,16 @@ impl fmt::Display for Clue {
 
 /// Extracts the credentials that `text` contains, each with the clue that gave it away.
 pub fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
-    let mut found = Vec::from_iter(logins(text).take(MAX_EACH));
-    found.extend(named_values(text).map(|(name, value)| (Clue::Name(name), value)));
-    found.extend(directives(text).take(MAX_EACH));
-    found.extend(basic_headers(text).take(MAX_EACH));
-    found.extend(private_keys(text).take(MAX_EACH));
+    within_limit(text, MAX_EACH)
+}
+
+/// Extracts at most `limit` credentials of each form.
+fn within_limit(text: &[u8], limit: usize) -> Vec<(Clue, SecretBytes)> {
+    let mut found = Vec::from_iter(logins(text).take(limit));
+    found.extend(named_values(text, limit).map(|(name, value)| (Clue::Name(name), value)));
+    found.extend(directives(text).take(limit));
+    found.extend(basic_headers(text).take(limit));
+    found.extend(private_keys(text).take(limit));
     found
 }
 
@@ -81,10 +86,10 @@ fn logins(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
 }
 
 /// The values of the assignments and XML elements whose names suggest a credential, each with its name.
-fn named_values(text: &[u8]) -> impl Iterator<Item = (String, SecretBytes)> {
+fn named_values(text: &[u8], limit: usize) -> impl Iterator<Item = (String, SecretBytes)> {
     let named =
         Assignment::all(text).filter_map(|it| Some((it.name().filter(|it| names_inner_credential(it))?, it)));
-    let assignments = Vec::from_iter(named.take(MAX_CANDIDATES).filter_map(credential).take(MAX_EACH));
+    let assignments = Vec::from_iter(named.take(MAX_CANDIDATES).filter_map(credential).take(limit));
 
     // Docker's configuration has the login to a registry in base64, under the name `auth`.
     let encoded = assignments.iter().filter(|(name, _)| name == "auth");
@@ -92,7 +97,7 @@ fn named_values(text: &[u8]) -> impl Iterator<Item = (String, SecretBytes)> {
         encoded.filter_map(|(_, login)| Some(("registry".to_owned(), basic_password(login)?))),
     );
 
-    let elements = memchr::memchr_iter(b'>', text).filter_map(|at| element(text, at)).take(MAX_EACH);
+    let elements = memchr::memchr_iter(b'>', text).filter_map(|at| element(text, at)).take(limit);
     assignments.into_iter().chain(registries).chain(elements)
 }
 

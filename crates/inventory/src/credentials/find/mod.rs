@@ -17,7 +17,7 @@ use memchr::memmem;
 use super::assignment::{is_template, until};
 use super::kind::{Hint, Kind, is_among, names_database_login};
 use super::validity::{self, ENCODED_PEM, Pem, Validity};
-use super::{Clue, MAX_EACH, basic_password, is_indirect, within};
+use super::{Clue, DIRECTIVES, MAX_CANDIDATES, MAX_EACH, basic_password, is_indirect, within_limit};
 use crate::words::split;
 
 /// The most credentials that are listed for one key. One more, which is unreadable, stands for the rest.
@@ -27,6 +27,8 @@ const MIN_RANDOM_BYTES: usize = 20;
 const HASH_PREFIXES: [&str; 9] = ["$2a$", "$2b$", "$2y$", "$apr1$", "$argon2", "$1$", "$5$", "$6$", "{SHA}"];
 /// The values that switch a setting, or leave it unset.
 const KEYWORDS: &str = "true false yes no on off null nil none ~ {} [] | |- > >- { [ \"\" ''";
+/// The extensions of programs in which a word without quotes is a name.
+const PROGRAMS: &str = "go groovy java js lua php py rb ts";
 /// The words that distinguish the names of a certificate's files, as in `tls.crt` and `tls.key`.
 const FILE_WORDS: &str = "cert certificate chain crt key pem private";
 
@@ -187,15 +189,17 @@ fn in_value(key: &str, hint: Hint, text: &[u8], pem: &Pem) -> Vec<Item> {
     let mut items = Vec::from_iter(tokens.map(Item::dated(Kind::Jwt)));
     items.extend(password_hashes(text).take(MAX_EACH));
     let is_url = memmem::find(until(text, b" \n"), b"://").is_some();
-    let is_structured =
-        is_url || text.contains(&b'\n') || text.starts_with(b"{") || is_connection_string(text);
+    let is_json = matches!(text, [b'{', rest @ ..] if rest.trim_ascii_start().starts_with(b"\""));
+    let is_structured = is_url || text.contains(&b'\n') || is_json || is_connection_string(text);
     if named.is_none() || is_structured {
-        items.extend(embedded(text));
+        items.extend(embedded(text, has_extension(key, PROGRAMS)));
     }
 
     // A path has several slashes, whereas a random password can start with one.
     let is_path = is_indirect(text) && 1 < memchr::memchr_iter(b'/', text).count();
-    let is_document = text.starts_with(b"{\"") || text.contains(&b'\n') && text.contains(&b' ');
+    // A key that names a credential can have it in a document whose own names say nothing.
+    let is_document =
+        (is_json || text.contains(&b'\n') && text.contains(&b' ')) && !(named.is_some() && is_random(text));
     if items.is_empty() && pem.keys.is_empty() && !(is_url || is_path || is_document || is_unset(text)) {
         let is_token = hint == Hint::None && !text.iter().any(u8::is_ascii_whitespace) && is_random(text);
         items.extend(named.or(is_token.then_some(Kind::Token)).map(|kind| Item::new(kind, text)));
@@ -203,15 +207,17 @@ fn in_value(key: &str, hint: Hint, text: &[u8], pem: &Pem) -> Vec<Item> {
     items
 }
 
-/// The credentials inside a URL, a connection string or a configuration file.
-fn embedded(text: &[u8]) -> Vec<Item> {
-    let found = within(text);
+/// The credentials inside a URL, a connection string or a configuration file. In a program, only a string can be one.
+fn embedded(text: &[u8], is_program: bool) -> Vec<Item> {
+    let found = within_limit(text, MAX_CANDIDATES);
     let has_secret = found.iter().any(|(clue, _)| clue.to_string().to_lowercase().contains("secret"));
+    let settings = Vec::from_iter(DIRECTIVES.into_iter().filter(|word| is_setting(text, word)));
     let kind = |clue: &Clue, value: &SecretBytes| match clue {
         Clue::Login => (!text.starts_with(b"mailto:")).then_some(Kind::Password),
         Clue::User => Some(Kind::Token),
-        Clue::Directive(word) => is_setting(text, word).then_some(Kind::Password),
+        Clue::Directive(word) => settings.contains(word).then_some(Kind::Password),
         Clue::Quotes => None,
+        Clue::Name(_) if is_program && !is_assigned_string(text, value.expose()) => None,
         Clue::Name(name) => match name.as_str() {
             "Basic" | "registry" => Some(Kind::Password),
             // A registry's login is found again after decoding.
@@ -230,10 +236,19 @@ fn embedded(text: &[u8]) -> Vec<Item> {
     items.chain(webhooks(text).take(MAX_EACH)).collect()
 }
 
+/// Whether `value` occurs in quotes after the sign of an assignment.
+fn is_assigned_string(text: &[u8], value: &[u8]) -> bool {
+    memmem::find_iter(text, value).any(|at| match &text[..at] {
+        [before @ .., b'"' | b'\''] => matches!(before.trim_ascii_end(), [.., b'=' | b':' | b'>']),
+        _ => false,
+    })
+}
+
 /// Whether the directive `word` starts a line or is part of a `.netrc`, rather than of a sentence.
 fn is_setting(text: &[u8], word: &str) -> bool {
     let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_start);
-    lines.any(|line| line.starts_with(format!("{word} ").as_bytes()) || line.starts_with(b"machine "))
+    let start = format!("{word} ");
+    lines.any(|line| line.starts_with(start.as_bytes()) || line.starts_with(b"machine "))
 }
 
 /// Whether a setting's value is the credential itself, and no variable, call, placeholder or number.
@@ -257,7 +272,9 @@ fn is_random(text: &[u8]) -> bool {
     let mut runs = text.split(|it| !it.is_ascii_alphanumeric() && !b"+/".contains(it));
     runs.any(|run| {
         let changes = run.windows(2).filter(|it| it[0].is_ascii_lowercase() != it[1].is_ascii_lowercase());
-        MIN_RANDOM_BYTES <= run.len() && run.len() <= 4 * changes.count()
+        MIN_RANDOM_BYTES <= run.len()
+            && run.iter().any(u8::is_ascii_digit)
+            && run.len() <= 4 * changes.count()
     })
 }
 
@@ -266,8 +283,11 @@ fn is_connection_string(text: &[u8]) -> bool {
 }
 
 fn is_keystore(key: &str) -> bool {
-    let words = split(key);
-    words.last().is_some_and(|it| is_among(it, "jks keystore p12 pfx")) && !words.concat().contains("trust")
+    has_extension(key, "jks keystore p12 pfx") && !key.to_lowercase().contains("trust")
+}
+
+fn has_extension(key: &str, extensions: &str) -> bool {
+    split(key).last().is_some_and(|it| is_among(it, extensions))
 }
 
 /// The hashes in the lines `USER:HASH` of an htpasswd file.

@@ -65,6 +65,11 @@ fn the_name_and_the_form_of_a_value_decide() {
         ("url", "https://hooks.example.com/services/T0/q7Zk2Lw9Xb4Tn8Rv3Yc6Hd1M", "token"),
         (".dockerconfigjson", r#"{"auths":{"r":{"password":"one","auth":"dTpvbmU="}}}"#, "password"),
         (".dockerconfigjson", r#"{"auths":{}}"#, ""),
+        ("peppers", r#"{"1":"q7Zk2Lw9Xb4Tn8Rv3Yc6Hd1M"}"#, "key"),
+        ("users.py", "def a(password):\n  b = User(password=password, token=c[\"token\"])\n", ""),
+        ("users.py", "User(password=\"admin\")", "password"),
+        ("DB_PASSWORD_CMD", "cat /run/a", ""),
+        ("hook", "MyVeryOwnClassNameForThis", ""),
         ("password", "", ""),
         ("password", "${FROM_ELSEWHERE}", ""),
         ("token", "/run/secrets/token", ""),
@@ -97,6 +102,8 @@ fn a_password_and_the_url_that_contains_it_have_one_identity() {
     let found =
         find(&[("other-password", "x"), ("password", "p@ss\n"), ("url", "mysql://app:p%40ss@db/app")]);
     assert!(found[1].identity == found[2].identity && found[0].identity != found[1].identity);
+    let odd = find(&[("password", "{a:b@c"), ("url", "mysql://app:%7Ba%3Ab%40c@db/app")]);
+    assert_eq!(odd[0].identity, odd[1].identity);
     assert!(found[2].can_be_set_up && !found[0].can_be_set_up);
 }
 
@@ -161,6 +168,7 @@ fn each_user_of_a_kubeconfig_is_a_credential() {
 
 #[test]
 fn the_credentials_beyond_the_limit_of_a_key_are_unreadable() {
+    check(&[("values.yaml", &("password: null\n".repeat(100) + "token: abc"))], "values.yaml:101 token");
     for (lines, is_cut) in [(MAX_PER_KEY, false), (MAX_PER_KEY + 1, true), (5000, true)] {
         let found = find(&[(".env", &String::from_iter((0..lines).map(|it| format!("PASSWORD=p{it}\n"))))]);
         assert_eq!(found.len(), MAX_PER_KEY + usize::from(is_cut));

@@ -6,7 +6,7 @@
 //! | Secret | The values that matter |
 //! |---|---|
 //! | `TARGET.replaced` | All |
-//! | `NAME.previous` | Those of each generation that is not revoked, and the hand-made password |
+//! | `NAME.previous` | Those of each generation that is neither revoked nor rejected, and the hand-made password |
 //! | `NAME.prepared-HASH` | The secret parts of the credential, unless a PushSecret's stores have it |
 //! | `TARGET.generated` | The passwords. A token can be issued again. |
 //! | `STATE.credential` | Those of a prepared credential, and the administrator's login if its Secret is gone |
@@ -202,8 +202,8 @@ fn of_copy(secret: &Secret) -> Content {
 }
 
 fn of_companion(companion: &Companion) -> Content {
-    let unrevoked = companion.record.generations.iter().filter(|it| it.fate != Fate::Revoked);
-    let values = unrevoked.filter_map(|it| companion.values(it)).flat_map(SecretMap::values);
+    let usable = companion.record.generations.iter().filter(|it| it.fate != Fate::Revoked && !it.rejected);
+    let values = usable.filter_map(|it| companion.values(it)).flat_map(SecretMap::values);
     Content::Values {
         values: values.chain(companion.hand_made.get("password")).cloned().collect(),
         target: Some(companion.record.target.clone()),

@@ -84,7 +84,7 @@ fn outside_targets(cluster: &Cluster, key: &ObjectKey, state: &State) -> (Outcom
         // ESO does not record which credential a target has.
         None => format!("a credential from {generator} (GeneratorState/{})", key.name),
         Some(_) => {
-            format!("a credential from {generator} that it does not have (GeneratorState/{})", key.name)
+            format!("a replaced or undelivered credential from {generator} (GeneratorState/{})", key.name)
         }
     };
     until(record.term.map(|it| it.expires), &what)

@@ -224,7 +224,10 @@ async fn an_unfinished_rotation_holds_everything_unless_it_is_forced() {
     let plan = plan(world).await;
     assert_eq!(named(&plan, Outcome::Unfinished), ["ExternalSecret/db"]);
     let valid = described(&plan, Outcome::StaysValid);
-    assert!(valid.len() == 2 && valid[0].contains("that it does not have (GeneratorState/gen-"), "{valid:?}");
+    assert!(
+        valid.len() == 2 && valid[0].contains("undelivered credential from Token/t (GeneratorState/gen-"),
+        "{valid:?}"
+    );
     world.api.take_requests();
     assert!(matches!(apply(world, plan, false).await, Err(Error::Unfinished)));
     assert!(world.api.take_requests().is_empty());

@@ -118,9 +118,10 @@ fn every_application_logs_in_after_the_crds_are_deleted() {
     }
     wait_for_secret(ns, "session");
     kubectl.ok(&["wait", "--timeout=5m", "--for=condition=Ready", "externalsecrets", "--all", "-n=shop"]);
-    for name in ["db", "fixed", "fresh", "turns"] {
+    for name in ["fixed", "turns"] {
         succeeds(ns, &format!("rotate es/{name} -n shop --status --wait --timeout=300s"));
     }
+    kubectl.ok(&["wait", "--timeout=5m", "--for=condition=Ready", "rotations", "--all", "-n=shop"]);
     ns.settle();
 
     // A pod that cannot be restarted keeps a rotation unfinished, and that holds the command.
@@ -153,7 +154,7 @@ fn every_application_logs_in_after_the_crds_are_deleted() {
         let entries = items(&report["items"]).filter(|it| it["result"] == result);
         Vec::from_iter(entries.map(|it| format!("{}:{}", text(&it["namespace"]), text(&it["object"]))))
     };
-    assert_eq!(named("keep"), ["shop:Secret/turns.replaced"], "{table}");
+    assert_eq!(named("keep"), ["shop:Secret/fixed.replaced", "shop:Secret/turns.replaced"], "{table}");
     let again = succeeds(ns, "operator detach");
     assert!([" free ", " release ", " delete "].iter().all(|it| !again.contains(it)), "{again}");
 
@@ -175,7 +176,7 @@ fn every_application_logs_in_after_the_crds_are_deleted() {
     kubectl.ok(&["delete", "--timeout=5m", "-f", &pages::path("deploy/crds").to_string_lossy()]);
     until("the collector", || (!secrets(&cluster).contains_key("shop:Secret/control")).then_some(()));
 
-    // Only the users' Secrets and the named one are left, each with its data.
+    // Only the users' Secrets and the named ones are left, each with its data.
     let users =
         APPLICATIONS.iter().chain(&["admin", "approle", "session"]).map(|it| format!("shop:Secret/{it}"));
     let expected = BTreeSet::from_iter(users.chain(named("keep")));

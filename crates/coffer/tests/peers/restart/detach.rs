@@ -15,13 +15,13 @@ use super::rotate::{ADMINISTRATOR, LONG_LIFETIME, Postgres, configure, operator_
 
 /// The Secrets with a login, each with a Deployment of the same name. `db` has a lease of OpenBao.
 const APPLICATIONS: [&str; 5] = ["db", "fixed", "fresh", "stored", "turns"];
-const ROLES: &str = "CREATE ROLE fresh; CREATE ROLE turns LOGIN PASSWORD 'hand-made-turns';
-    CREATE ROLE fixed LOGIN PASSWORD 'hand-made-fixed'; CREATE ROLE stored LOGIN PASSWORD 'hand-made-stored'";
+const ROLES: &str = "CREATE ROLE fresh; CREATE ROLE turns LOGIN PASSWORD 'Zq4Tv8Lw2p-turns';
+    CREATE ROLE fixed LOGIN PASSWORD 'Zq4Tv8Lw2p-fixed'; CREATE ROLE stored LOGIN PASSWORD 'Zq4Tv8Lw2p-stored'";
 const STORED: &str = "
 apiVersion: external-secrets.io/v1
 kind: SecretStore
 metadata: {name: store, namespace: shop}
-spec: {provider: {fake: {data: [{key: login, value: '{\"username\": \"stored\", \"password\": \"hand-made-stored\"}'}]}}}
+spec: {provider: {fake: {data: [{key: login, value: '{\"username\": \"stored\", \"password\": \"Zq4Tv8Lw2p-stored\"}'}]}}}
 ---
 apiVersion: external-secrets.io/v1
 kind: ExternalSecret
@@ -98,7 +98,7 @@ fn every_application_logs_in_after_the_crds_are_deleted() {
         ns.workload(&format!("deployments/{name}"), &[&variables[0], &variables[1]], json!({}));
     };
     for name in ["fixed", "stored", "turns"] {
-        let login = json!({"username": name, "password": format!("hand-made-{name}")});
+        let login = json!({"username": name, "password": format!("Zq4Tv8Lw2p-{name}")});
         ns.add(&format!("secrets/{name}"), json!({"stringData": login}));
         deploy(name);
     }
@@ -208,7 +208,7 @@ fn every_application_logs_in_after_the_crds_are_deleted() {
         (valid.to_vec(), vec!["shop:Secret/db".to_owned()]),
         "{table}"
     );
-    assert_eq!(psql(&postgres.port, "turns", "hand-made-turns", "").code, 0);
+    assert_eq!(psql(&postgres.port, "turns", "Zq4Tv8Lw2p-turns", "").code, 0);
     let others = "SELECT count(*) FROM pg_authid WHERE rolcanlogin AND rolpassword IS NOT NULL
         AND rolname NOT IN ('postgres', 'stored')";
     assert_eq!(query(others).trim(), "5", "{table}");

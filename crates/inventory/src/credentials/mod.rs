@@ -22,8 +22,10 @@ use crate::words::names_inner_credential;
 
 /// The most credentials of each form, such as logins or assignments, that are taken from one text.
 const MAX_EACH: usize = 32;
-/// The most assignments to a credential's name that are examined in one text, since each can take a pass over it.
+/// The most assignments to a credential's name that are examined in one text.
 const MAX_CANDIDATES: usize = 1024;
+/// The most bytes that are read on each side of an assignment's sign, since values without an end overlap.
+const MAX_REACH: usize = 16 * 1024;
 const MAX_NAME_BYTES: usize = 64;
 /// The length from which the user of a URL can be a token. A shorter one is taken for a name.
 const MIN_TOKEN_BYTES: usize = 16;
@@ -150,7 +152,7 @@ fn basic_password(encoded: &SecretBytes) -> Option<SecretBytes> {
 fn element(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
     let before = &text[at.saturating_sub(MAX_NAME_BYTES)..at];
     let name = str::from_utf8(&before[memchr::memrchr(b'<', before)? + 1..]).ok();
-    let name = name.filter(|name| !name.contains(['/', ' ']) && names_inner_credential(name))?;
+    let name = name.filter(|name| !name.contains(['/', ' ', '>']) && names_inner_credential(name))?;
     let value = until(&text[at + 1..], b"<").trim_ascii();
     (!value.is_empty() && !is_indirect(value)).then(|| (name.to_owned(), value.to_vec().into()))
 }
@@ -216,6 +218,9 @@ fn percent_decoded(text: &[u8]) -> SecretBytes {
 
 /// The name and the decoded value of an assignment, if that is a literal one.
 fn credential((name, assignment): (&str, Assignment<'_>)) -> Option<(String, SecretBytes)> {
+    let Assignment { before, sign, after } = assignment;
+    let before = &before[before.len().saturating_sub(MAX_REACH)..];
+    let assignment = Assignment { before, sign, after: &after[..after.len().min(MAX_REACH)] };
     let (written, value) = assignment.value(|rest| {
         if assignment.sign == b':' {
             return until(rest, b" \n");
@@ -248,6 +253,12 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn overlapping_values_are_cut() {
+        let found = within_limit(&b"-password=a".repeat(100_000), usize::MAX);
+        assert!(found.len() == MAX_CANDIDATES && found.iter().all(|(_, it)| it.len() == MAX_REACH));
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub struct Contents {
     pub replace_by: Option<Option<ReplaceBy>>,
     /// Whether a controller other than an operator of ExternalSecrets provides the values.
     pub has_controller: bool,
+    /// Whether that controller is cert-manager, which renews what it issues.
+    pub has_renewing_owner: bool,
     /// The keys whose last write has changed nothing else, so that its time is that of their value.
     pub patched: BTreeSet<String>,
     /// The keys that only others than an operator of ExternalSecrets have written.
@@ -61,10 +63,13 @@ impl Contents {
         let generated =
             records.flat_map(|it| it.generated.into_values()).flat_map(|it| it.values.into_values());
 
+        let owner = secret.owner();
+        let api = owner.as_ref().and_then(|it| it.custom_api.as_ref());
         Self {
+            has_renewing_owner: api.is_some_and(|(group, _)| group == "cert-manager.io"),
             credentials: credentials.into(),
             replace_by,
-            has_controller: secret.owner().is_some_and(|it| {
+            has_controller: owner.is_some_and(|it| {
                 it.custom_api.is_some()
                     && it.object.kind != "ExternalSecret"
                     && !ENVELOPES.contains(&&*it.object.kind)

@@ -40,12 +40,13 @@ impl ReplacementAdvice {
 
     /// The step that replaces the value of `key`. `inventory` has the ExternalSecrets of the namespace.
     pub fn to_replace(&self, key: &str, inventory: &Inventory, options: &Options) -> String {
-        let holder = Holder { key: &self.key, outline: &self.outline, contents: &self.contents, inventory };
+        let known =
+            KnownSecret { key: &self.key, outline: &self.outline, contents: &self.contents, inventory };
         let coffer = |arguments: &[&str]| options.command("coffer", &self.key.namespace, arguments);
         let restart =
             coffer(&["restart", &format!("secret/{}", self.key.name), "--files-read-once", "--wait"]);
-        let origin = holder.origin(key);
-        match (origin, holder.source(origin, key).as_str()) {
+        let origin = known.origin(key);
+        match (origin, known.source(origin, key).as_str()) {
             (Origin::Generator(external), _) => {
                 format!(
                     "run: {}",
@@ -84,14 +85,14 @@ pub(crate) enum Origin<'a> {
 }
 
 /// A Secret with everything that is known about it, and without its values.
-pub(crate) struct Holder<'a> {
+pub(crate) struct KnownSecret<'a> {
     pub(crate) key: &'a ObjectKey,
     pub(crate) outline: &'a Outline,
     pub(crate) contents: &'a Contents,
     pub(crate) inventory: &'a Inventory,
 }
 
-impl<'a> Holder<'a> {
+impl<'a> KnownSecret<'a> {
     /// Finds out what provides the value of `key`.
     pub(crate) fn origin(&self, key: &str) -> Origin<'a> {
         let writers = self.inventory.writers(self.key);

@@ -68,8 +68,11 @@ impl Monitor {
         let mut attempts = 0;
         until(&format!("agreement on {name}"), || {
             let mut actual = self.await_series(&["complete", name]);
+            // The age of credentials is no part of a listing.
             actual.retain(|name, _| {
-                !["complete", "watch", "evaluations"].iter().any(|it| name.starts_with(it))
+                !["complete", "watch", "evaluations", "oldest_credential"]
+                    .iter()
+                    .any(|it| name.starts_with(it))
             });
             // A listing has only the times of the writes, so it is less certain. Both sides count `possiblyStale` as
             // stale.

@@ -16,7 +16,7 @@ use memchr::memmem;
 
 use super::assignment::{is_template, until};
 use super::kind::{Hint, Kind, is_among, names_database_login};
-use super::validity::{self, ENCODED_PEM, Pem, Validity};
+use super::validity::{self, ENCODED_PEM, MAX_BLOCKS, Pem, Validity};
 use super::{Clue, DIRECTIVES, MAX_CANDIDATES, MAX_EACH, basic_password, is_indirect, within_limit};
 use crate::words::split;
 
@@ -73,6 +73,7 @@ impl Item {
 
 /// Finds the credentials in the `data` of the Secret `name`. `hasher` has the key of their identities.
 pub fn credentials(name: &str, data: &SecretMap, hasher: &RandomState) -> Vec<Found> {
+    let has_secret_key = data.keys().any(|it| it.to_lowercase().contains("secret"));
     let mut files = Vec::new();
     let mut items = Vec::new();
     for (key, value) in data.iter().filter(|(_, value)| !value.expose().trim_ascii().is_empty()) {
@@ -82,7 +83,10 @@ pub fn credentials(name: &str, data: &SecretMap, hasher: &RandomState) -> Vec<Fo
             continue;
         }
         let pem = Pem::find(text.expose());
-        items.push((key, in_value(key, hint(name, key, data), text.expose().trim_ascii(), &pem)));
+        items.push((
+            key,
+            in_value(key, hint(name, key, data.len(), has_secret_key), text.expose().trim_ascii(), &pem),
+        ));
         if pem.has_certificate() || !pem.keys.is_empty() {
             files.push((key, pem));
         }
@@ -152,18 +156,17 @@ fn describe(secret: &str, key: &str, text: &[u8], mut items: Vec<Item>, hasher: 
     items.into_iter().map(describe).collect()
 }
 
-/// What the name of `key` says about its value, given the Secret's own name and its other keys.
-fn hint(secret: &str, key: &str, data: &SecretMap) -> Hint {
+/// What the name of `key` says about its value, given the name of the `secret`, the number of its `keys`, and whether
+/// one of those mentions a secret.
+fn hint(secret: &str, key: &str, keys: usize, has_secret_key: bool) -> Hint {
     match Hint::of(key) {
-        Hint::AccessKey if data.keys().any(|it| it.to_lowercase().contains("secret")) => Hint::NoCredential,
+        Hint::AccessKey if has_secret_key => Hint::NoCredential,
         Hint::AccessKey => Hint::Credential(Kind::Key),
         // Many Secrets have "secret" in their name, whatever they hold.
-        Hint::None if data.len() == 1 && !key.contains('.') => {
-            match Hint::of(&secret.replace("secret", "")) {
-                named @ Hint::Credential(_) => named,
-                _ => Hint::None,
-            }
-        }
+        Hint::None if keys == 1 && !key.contains('.') => match Hint::of(&secret.replace("secret", "")) {
+            named @ Hint::Credential(_) => named,
+            _ => Hint::None,
+        },
         other => other,
     }
 }
@@ -187,7 +190,7 @@ fn in_value(key: &str, hint: Hint, text: &[u8], pem: &Pem) -> Vec<Item> {
     let tokens =
         validity::jwts(text).take(MAX_EACH).map(|(token, validity)| (token.to_vec().into(), validity));
     let mut items = Vec::from_iter(tokens.map(Item::dated(Kind::Jwt)));
-    items.extend(password_hashes(text).take(MAX_EACH));
+    items.extend(user_list(text, has_extension(key, "users logins accounts")).take(MAX_EACH));
     let is_url = memmem::find(until(text, b" \n"), b"://").is_some();
     let is_json = matches!(text, [b'{', rest @ ..] if rest.trim_ascii_start().starts_with(b"\""));
     let is_structured = is_url || text.contains(&b'\n') || is_json || is_connection_string(text);
@@ -238,7 +241,7 @@ fn embedded(text: &[u8], is_program: bool) -> Vec<Item> {
 
 /// Whether `value` occurs in quotes after the sign of an assignment.
 fn is_assigned_string(text: &[u8], value: &[u8]) -> bool {
-    memmem::find_iter(text, value).any(|at| match &text[..at] {
+    memmem::find_iter(text, value).take(MAX_EACH).any(|at| match &text[..at] {
         [before @ .., b'"' | b'\''] => matches!(before.trim_ascii_end(), [.., b'=' | b':' | b'>']),
         _ => false,
     })
@@ -255,12 +258,13 @@ fn is_setting(text: &[u8], word: &str) -> bool {
 fn is_literal(value: &[u8]) -> bool {
     let name = value.iter().take_while(|it| it.is_ascii_alphabetic() || b"_.".contains(it)).count();
     let is_call = 3 <= name && matches!(value[name..], [b'(' | b'[', b'"' | b'\'' | b')' | b'$', ..]);
+    let is_method = value[..name].contains(&b'.') && value.get(name) == Some(&b'(') && value.ends_with(b")");
     let is_variable = matches!(value, [b'$', rest @ ..] if rest.iter().all(|it| it.is_ascii_alphanumeric() || b"_{}\"".contains(it)));
     let is_placeholder =
         matches!(value, [b'<', .., b'>'] | [b'%', .., b'%'] | [b'`', ..] | [b'$', b'_', b'_', ..]);
     let is_number = value.len() <= 4 && value.iter().all(u8::is_ascii_digit);
     let is_pem = value.starts_with(ENCODED_PEM) || memmem::find(value, b"-----BEGIN").is_some();
-    !(is_call || is_variable || is_placeholder || is_number || is_pem || is_unset(value))
+    !(is_call || is_method || is_variable || is_placeholder || is_number || is_pem || is_unset(value))
 }
 
 fn is_unset(value: &[u8]) -> bool {
@@ -290,10 +294,14 @@ fn has_extension(key: &str, extensions: &str) -> bool {
     split(key).last().is_some_and(|it| is_among(it, extensions))
 }
 
-/// The hashes in the lines `USER:HASH` of an htpasswd file.
-fn password_hashes(text: &[u8]) -> impl Iterator<Item = Item> {
-    let hashes = text.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b':').nth(1));
-    hashes.map(|it| Item::new(Kind::Other, it.trim_ascii_end())).filter(|it| it.kind == Kind::PasswordHash)
+/// The hashes in the lines `USER:HASH` of an htpasswd file. If the key `names_users`, also the passwords of a list such
+/// as `USER:PASSWORD,USER:PASSWORD`.
+fn user_list(text: &[u8], names_users: bool) -> impl Iterator<Item = Item> {
+    let has_passwords = names_users && !text.iter().any(|it| b" {".contains(it));
+    let users = text.split(move |byte| *byte == b'\n' || has_passwords && *byte == b',');
+    let values = users.filter_map(|user| Some(user.split(|byte| *byte == b':').nth(1)?.trim_ascii_end()));
+    let items = values.filter(|it| !it.is_empty()).map(|it| Item::new(Kind::Password, it));
+    items.filter(move |it| has_passwords || it.kind == Kind::PasswordHash)
 }
 
 /// The URLs of incoming webhooks, whose path is their credential.
@@ -326,7 +334,8 @@ fn certificates<'a>(files: &[(&'a String, Pem)]) -> Vec<(&'a String, Item)> {
     let mut found = Vec::new();
     for (key, pem) in files.iter().filter(|(_, pem)| !pem.keys.is_empty()) {
         let name = stem(key);
-        let partner = public.iter().find(|(.., stem)| *stem == name).or(is_one_pair.then(|| own[0]));
+        let partner =
+            public.iter().take(MAX_BLOCKS).find(|(.., stem)| *stem == name).or(is_one_pair.then(|| own[0]));
         let (holder, leaves) = match partner {
             Some((other, certificates, _)) if !pem.has_certificate() => (*other, certificates.leaves()),
             _ => (*key, pem.leaves()),

@@ -33,7 +33,7 @@ use super::row::Records;
 use crate::output::summary::Summary;
 use crate::search::comparison;
 use crate::search::options::Options;
-use crate::search::replacement::{Holder, Origin};
+use crate::search::replacement::{KnownSecret, Origin};
 
 /// The most Secrets whose stores are read at once.
 const CONCURRENT: usize = 8;
@@ -104,7 +104,7 @@ pub fn credentials<'a>(
             if reads_stores && examined.has_store(&inventory) {
                 synced.push(examined);
             } else {
-                places.extend(examined.holder(&inventory).places(&examined.records, &examined.dates()));
+                places.extend(examined.known(&inventory).places(&examined.records, &examined.dates()));
             }
         };
         list::each(client, &overview::selected_secrets(namespace, options), &mut visit).await?;
@@ -124,8 +124,8 @@ pub fn credentials<'a>(
 }
 
 impl Examined {
-    fn holder<'a>(&'a self, inventory: &'a Inventory) -> Holder<'a> {
-        Holder { key: &self.key, outline: &self.outline, contents: &self.contents, inventory }
+    fn known<'a>(&'a self, inventory: &'a Inventory) -> KnownSecret<'a> {
+        KnownSecret { key: &self.key, outline: &self.outline, contents: &self.contents, inventory }
     }
 
     fn dates(&self) -> KeyDates {
@@ -133,15 +133,15 @@ impl Examined {
     }
 
     fn has_store(&self, inventory: &Inventory) -> bool {
-        let holder = self.holder(inventory);
-        let mut origins = self.contents.credentials.iter().map(|it| holder.origin(&it.key));
-        holder.has_unlisted_writer() || origins.any(|it| matches!(it, Origin::Store(_)))
+        let known = self.known(inventory);
+        let mut origins = self.contents.credentials.iter().map(|it| known.origin(&it.key));
+        known.has_unlisted_writer() || origins.any(|it| matches!(it, Origin::Store(_)))
     }
 
     /// Describes the credentials with the dates of their versions in the stores.
     async fn dated_by_stores(self, client: &Client, inventory: &Inventory, options: &Options) -> Vec<Place> {
         let mut dates = self.dates();
-        let mut is_unread = self.holder(inventory).has_unlisted_writer();
+        let mut is_unread = self.known(inventory).has_unlisted_writer();
         for external in inventory.writers(&self.key) {
             // The Secret has other values than the spec describes, so the store's dates do not apply.
             if external.source.outdated || external.was_edited(Some(&self.outline)) {
@@ -155,7 +155,7 @@ impl Examined {
             dates.add_versions(|key| versions.of(key).map(|it| it.as_second()).filter(has_arrived));
         }
 
-        let mut places = self.holder(inventory).places(&self.records, &dates);
+        let mut places = self.known(inventory).places(&self.records, &dates);
         places.iter_mut().for_each(|it| it.is_unread = is_unread && it.found.validity.issued.is_none());
         places
     }

@@ -14,9 +14,8 @@ pub(super) fn for_credential(places: &[Place], state: State, options: &Options) 
         let secret = format!("secret/{}", place.secret.name);
         options.command(program, &place.secret.namespace, &[&[verb, secret.as_str()], rest].concat())
     };
-    let has_controller = main.replacement == Replacement::Elsewhere && !main.source.contains("SecretStore/");
     let login =
-        places.iter().find(|it| it.found.can_be_set_up && it.secret == main.secret && !has_controller);
+        places.iter().find(|it| it.found.can_be_set_up && it.secret == main.secret && !main.has_controller);
 
     match (main.replacement, login) {
         (Replacement::Scheduled, _) if state == State::Ok => String::new(),

@@ -13,7 +13,7 @@ use coffer_runtime::api::ObjectKey;
 
 use crate::report::age::KeyDates;
 use crate::report::row::Records;
-use crate::search::replacement::{Holder, Origin};
+use crate::search::replacement::{KnownSecret, Origin};
 
 /// How a credential gets replaced, from the most to the least reliable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -42,6 +42,8 @@ pub(crate) struct Place {
     pub(crate) replace_by: Option<Option<ReplaceBy>>,
     /// `KIND/NAME` of what provides the value, or "".
     pub(crate) source: String,
+    /// Whether a controller provides the value, and would overwrite another one.
+    pub(crate) has_controller: bool,
     pub(crate) replacement: Replacement,
     /// When the operator will replace it.
     pub(crate) next: Option<i64>,
@@ -54,7 +56,7 @@ pub(crate) struct Place {
     pub(crate) holders: BTreeSet<ObjectRef>,
 }
 
-impl Holder<'_> {
+impl KnownSecret<'_> {
     /// Describes each credential of the Secret. `records` has its rotations, and `dates` the ages of its keys.
     pub(crate) fn places(&self, records: &Records, dates: &KeyDates) -> Vec<Place> {
         self.contents.credentials.iter().map(|found| self.place(found, records, dates)).collect()
@@ -96,7 +98,7 @@ impl Holder<'_> {
         let is_scheduled = replacement == Replacement::Scheduled;
         let is_failing = external.is_some_and(|it| !it.source.ready || it.is_overdue(self.inventory.now));
         // A store or a controller can also deliver the same value for good.
-        let has_renewed = Some(created) < issued || self.outline.owner.starts_with("Certificate/");
+        let has_renewed = Some(created) < issued || self.contents.has_renewing_owner;
         Place {
             secret: self.key.clone(),
             found: found.clone(),
@@ -105,6 +107,7 @@ impl Holder<'_> {
             lease,
             replace_by: self.contents.replace_by,
             source: self.source(origin, &found.key),
+            has_controller: matches!(origin, Origin::Controller),
             replacement,
             next: next.filter(|_| is_scheduled),
             is_stalled: is_scheduled && (is_failing || records.is_stuck()),

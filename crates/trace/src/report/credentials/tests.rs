@@ -132,6 +132,20 @@ async fn the_source_decides_the_rotation() {
 }
 
 #[tokio::test]
+async fn a_controller_rotates_elsewhere_unless_it_only_decrypts() {
+    for (kind, rotation, next) in [
+        ("Cluster", Replacement::Elsewhere, ""),
+        ("SealedSecret", Replacement::Never, "coffer -n ns setup secret/db --password-key password"),
+    ] {
+        let mut object = secret("db", (1, 1), &[("password", "x")]);
+        object["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "example.com/v1", "kind": kind, "name": "a", "uid": "u"}]);
+        let found = list(vec![object]).await;
+        assert_eq!((found[0].rotation, &*found[0].next), (rotation, next));
+    }
+}
+
+#[tokio::test]
 async fn a_value_from_a_store_counts_whatever_its_name() {
     let object = secret("a", (1, 1), &[("stripe", "short"), ("host", "db"), ("run.sh", "exec app")]);
     assert!(list(vec![object.clone()]).await.is_empty());

@@ -7,7 +7,7 @@ use crate::report::credentials::credential::{Credential, ExpiryBasis, State};
 use crate::report::credentials::place::Replacement;
 use crate::report::row::Records;
 use crate::search::options::Options;
-use crate::search::replacement::Holder;
+use crate::search::replacement::KnownSecret;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Reminders {
@@ -23,7 +23,7 @@ pub(super) struct Reminders {
 
 impl Reminders {
     /// Evaluates the credentials of one Secret. Their copies in other Secrets do not count.
-    pub(super) fn new(secret: &Holder<'_>, records: &Records, options: &Options) -> Self {
+    pub(super) fn new(secret: &KnownSecret<'_>, records: &Records, options: &Options) -> Self {
         let places = secret.places(records, &KeyDates::new(&secret.outline.timeline, records.rotated));
         let credentials = Credential::all(places, secret.inventory.now.as_second(), options);
         let first_due = |basis| {

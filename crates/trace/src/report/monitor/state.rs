@@ -27,7 +27,7 @@ use crate::output::standing::Standing;
 use crate::report::row::Records;
 use crate::search::copies::lag::{Lag, Mirrors};
 use crate::search::options::Options;
-use crate::search::replacement::Holder;
+use crate::search::replacement::KnownSecret;
 
 /// After an evaluation, a Secret waits one second before the next for every so many objects that concern it. That
 /// bounds the work for a Secret that all pods share, however often they change.
@@ -410,7 +410,7 @@ impl State {
         inventory.now = Timestamp::from_second(now).unwrap_or(Timestamp::MAX);
         let contents = entry.secret.as_ref().and_then(|it| it.credentials.as_deref());
         let reminders = outline.as_ref().zip(contents).map(|(outline, contents)| {
-            Reminders::new(&Holder { key, outline, contents, inventory: &inventory }, &records, options)
+            Reminders::new(&KnownSecret { key, outline, contents, inventory: &inventory }, &records, options)
         });
         (outline.is_some() || inventory.expected().contains(key)).then(|| {
             let (status, due) =

@@ -106,7 +106,9 @@ def busy_administrator(api: str, server: Server) -> None:
     """The administrator rotates with the manifests of `coffer setup` while 20 logins are due, and no login fails."""
     with Application(api, server, "busy") as team:
         admin = {"username": "busy_admin", "password": "Made-up-password-of-busy"}
-        team.send("PATCH", "Secret", "admin", {"stringData": admin})
+        # After an edit, the other cases' copies of the earlier password would hold the rotation.
+        team.send("DELETE", "Secret", "admin")
+        team.create("Secret", "admin", stringData=admin)
         if server.engine == "postgresql":
             server.query(
                 f"SET log_statement = none; CREATE ROLE busy_admin LOGIN CREATEROLE PASSWORD '{admin['password']}'"

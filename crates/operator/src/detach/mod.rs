@@ -39,7 +39,7 @@ use crate::leaving::{Entry, failed};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
-    /// The target loses the owner with which it would be deleted.
+    /// The target loses the owner with which it would be deleted, and is no longer marked as synced.
     Free,
     /// The object loses the operator's finalizer.
     Release,

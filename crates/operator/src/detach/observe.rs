@@ -39,7 +39,7 @@ pub(super) struct Cluster {
     pub(super) external_secrets: BTreeMap<String, ExternalSecret>,
     pub(super) pushes: Vec<PushSecret>,
     pub(super) states: BTreeMap<ObjectKey, State>,
-    /// The objects that one of the operator's kinds owns, or that record a credential. None is Coffer's own.
+    /// The objects that one of the operator's kinds owns, or that have its annotations. None is Coffer's own.
     pub(super) targets: Vec<Target>,
     /// The metadata of Coffer's own Secrets.
     pub(super) own_secrets: Vec<ObjectMeta>,
@@ -118,8 +118,9 @@ impl Cluster {
         if metadata.labels.as_ref().and_then(|it| it.get(label)).is_some_and(|it| it == value) {
             self.certificates.push(key);
         }
-        let is_target =
-            owners::own(&metadata).next().is_some() || Credentials::all(&metadata).next().is_some();
+        let is_target = owners::has_hash(&metadata)
+            || owners::own(&metadata).next().is_some()
+            || Credentials::all(&metadata).next().is_some();
         is_target.then_some(Target { resource: SECRETS, metadata })
     }
 

@@ -1,6 +1,8 @@
 //! Frees objects from the owners that the deletion of the CRDs takes along. Pure.
 
-use coffer_model::annotations::OWNER_LABEL;
+use std::collections::BTreeMap;
+
+use coffer_model::annotations::{HASH_ANNOTATION, OWNER_LABEL};
 use coffer_model::eso::generator;
 use coffer_model::rotation_status;
 use coffer_resolver::{EXTERNAL_SECRETS, bookkeeping};
@@ -18,11 +20,26 @@ use crate::upgrade::is_anchor;
 const GROUPS: [&str; 4] =
     [EXTERNAL_SECRETS.group, generator::GROUP, generator::OWN_GROUP, rotation_status::GROUP];
 
-/// Adds a step for each target that has such an owner.
+/// Adds a step for each target that has such an owner, or that is marked as synced by an ExternalSecret.
 pub(super) fn free_targets(cluster: &Cluster, plan: &mut Plan) {
+    let writers = cluster.external_secrets.values().filter(|it| it.targets_secret(&it.target()));
+    let writers = BTreeMap::from_iter(writers.map(|it| (it.target(), &it.key.name)));
+
     for Target { resource, metadata } in &cluster.targets {
-        let Some(owner) = own(metadata).next() else { continue };
+        let key = key_of(metadata);
+        let why = match (own(metadata).next(), writers.get(&key)) {
+            (Some(owner), _) => format!("it would be deleted with {}/{}", owner.kind, owner.name),
+            (None, Some(writer)) if *resource == SECRETS && has_hash(metadata) => {
+                format!("it is marked as synced by ExternalSecret/{writer}")
+            }
+            (None, _) => continue,
+        };
+
         let mut wanted = without_owners(metadata);
+        // With the hash, trace and the monitor would report that the target has lost its ExternalSecret.
+        if let Some(annotations) = &mut wanted.annotations {
+            annotations.remove(HASH_ANNOTATION);
+        }
         if let Some(labels) = &mut wanted.labels {
             labels.remove(OWNER_LABEL);
         }
@@ -31,8 +48,7 @@ pub(super) fn free_targets(cluster: &Cluster, plan: &mut Plan) {
             bookkeeping::correct(object, metadata, &mut wanted);
         }
 
-        let why = format!("it would be deleted with {}/{}", owner.kind, owner.name);
-        plan.report(resource, &key_of(metadata), Outcome::Free, why);
+        plan.report(resource, &key, Outcome::Free, why);
         plan.steps.extend(patch(*resource, metadata, &wanted));
     }
 }
@@ -49,6 +65,11 @@ pub(super) fn free_own_secret(metadata: &ObjectMeta) -> Option<Step> {
 /// The owners of an object that are of the operator's kinds.
 pub(super) fn own(metadata: &ObjectMeta) -> impl Iterator<Item = &OwnerReference> {
     metadata.owner_references.iter().flatten().filter(|it| is_own(it))
+}
+
+/// Whether an object has the annotation that an operator writes with each sync.
+pub(super) fn has_hash(metadata: &ObjectMeta) -> bool {
+    metadata.annotations.as_ref().is_some_and(|it| it.contains_key(HASH_ANNOTATION))
 }
 
 fn is_own(owner: &OwnerReference) -> bool {

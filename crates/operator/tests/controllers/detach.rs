@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::rotation::KEEP_FOR;
 use coffer_operator::detach::{self, Error, Outcome, Plan};
 use coffer_operator::hand_back;
@@ -19,7 +20,9 @@ use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
 use crate::rotation::account::RECORD;
 use crate::rotation::outside::{VALUE, value};
 use crate::rotation::site::{COMPANION, NAME, Site, leased, rotated};
-use crate::target_world::{config_map, fixture, hand_made, owners, password, reading};
+use crate::target_world::{
+    config_map, fixture, hand_made, owners, password, reading, rotating, state, strip_records,
+};
 use crate::world::{CLUSTER_STORES, ES, SECRETS, STORES, World, contents, encode, generated, seconds, with};
 
 /// The resources that the deletion of the CRDs takes along.
@@ -441,6 +444,42 @@ async fn an_operator_that_starts_again_takes_the_targets_back_with_their_values(
     assert!(targets(&site) == before);
     assert_eq!((site.live(), site.condition()), (vec![2], "Ready Rotated".to_owned()));
     assert_eq!(site.outside().violations, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_target_of_any_policy_is_no_longer_marked_as_synced_and_a_later_operator_keeps_its_password() {
+    for creation in ["Owner", "Orphan", "Merge"] {
+        let target = json!({"creationPolicy": creation});
+        let cases =
+            [(password(target.clone()), false), (password(target.clone()), true), (rotating(target), false)];
+        for (index, (object, is_from_eso)) in cases.into_iter().enumerate() {
+            let world = fixture();
+            if creation == "Merge" {
+                hand_made(&world, "es", &["host"]);
+            }
+            world.api.put(ES, "ns", "es", object);
+            world.start("operator", |_| {}).await.end().await;
+            if is_from_eso {
+                strip_records(&world, "es");
+            }
+            let before = world.secret("es").unwrap();
+
+            apply(&world, plan(&world).await, false).await.unwrap();
+            let hash = world.api.get(SECRETS, "ns", "es").unwrap()["metadata"]["annotations"]
+                [HASH_ANNOTATION]
+                .take();
+            assert_eq!(
+                (hash, plan(&world).await.count(Outcome::Free)),
+                (Json::Null, 0),
+                "{creation} {index}"
+            );
+
+            let operator = world.start("operator", |_| {}).await;
+            world.pass(seconds(60)).await;
+            assert!(world.secret("es") == Some(before), "{creation} {index}: {}", state(&world, "es"));
+            operator.end().await;
+        }
+    }
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ pub(super) async fn run(global: &Global, Options { dry_run, force }: Options) ->
     say(if namespace.is_empty() {
         "Detached. You can now uninstall Coffer and delete its CRDs. Pushed values stay in their stores."
     } else {
-        "Detached this namespace. Deleting the CRDs would still delete Secrets in the others."
+        "Detached this namespace. Before you delete the CRDs, detach the others too."
     });
     Ok(Exit::Done)
 }

@@ -185,6 +185,9 @@ fn every_application_logs_in_after_the_crds_are_deleted() {
     assert!(after.iter().all(|(name, data)| before[name] == *data));
     assert_eq!(before.len(), after.len() + named("delete").len(), "{table}");
 
+    let overview = coffer(ns, "trace -n shop --all").stdout;
+    assert!(overview.contains("stored") && !overview.contains("its ExternalSecret is gone"), "{overview}");
+
     // Each pod logs in with what it has, and a new one would with what its Secret has.
     for name in APPLICATIONS {
         let decode = |key: &str| {

@@ -88,8 +88,8 @@ function cells(credential) {
 }
 
 /** @param {KeyLocation} location */
-function key({ key, line }) {
-  return line ? `${key}:${line}` : key;
+function key({ key, line, position }) {
+  return key + (line ? `:${line}` : "") + (position ? `#${position}` : "");
 }
 
 /** @param {KeyLocation} location */

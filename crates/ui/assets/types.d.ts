@@ -314,6 +314,7 @@ export interface KeyLocation {
   secret: string;
   key: string;
   line: number | null;
+  position: number | null;
 }
 
 export interface Credential extends KeyLocation {

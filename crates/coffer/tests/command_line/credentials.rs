@@ -39,7 +39,7 @@ fn credentials_are_listed_in_each_format_and_gate_a_pipeline() {
 
     create(&cluster, "typo", json!({"coffer.dev/replace-by": "hidden"}), json!({"-token": "hidden-2"}));
     let unknown = coffer(&cluster, "credentials --expires-within 30d", 4).stdout;
-    assert!(unknown.contains("default/typo/-token: coffer.dev/replace-by must be a date"), "{unknown}");
+    assert!(unknown.contains("default/typo/-token: the deadline must be the annotation"), "{unknown}");
     assert!(!unknown.contains("password"), "{unknown}");
 
     let claims = URL_SAFE_NO_PAD.encode(r#"{"sub":"hidden-subject","iat":86400,"exp":172800}"#);
@@ -58,7 +58,8 @@ fn credentials_are_listed_in_each_format_and_gate_a_pipeline() {
     let document: Value =
         serde_json::from_str(&coffer(&cluster, "credentials -o json", 0).stdout).expect("JSON");
     let expired = json!({
-        "namespace": "default", "secret": "api", "key": "token", "line": null, "copies": [], "kind": "jwt",
+        "namespace": "default", "secret": "api", "key": "token", "line": null, "position": null,
+        "copies": [], "kind": "jwt",
         "source": "", "state": "expired", "cause": "", "workloads": [], "rotation": "never", "nextRotation": null,
         "age": {"time": "1970-01-02T00:00:00Z", "basis": "value"},
         "expiry": {"time": "1970-01-03T00:00:00Z", "basis": "value"}, "next": "",
@@ -93,7 +94,7 @@ fn a_leak_and_a_rotation_of_a_hand_made_secret_end_with_the_next_step() {
     let search = format!("trace --value-file {}", file.path().display());
     let found = coffer(&cluster, &search, 1).stdout;
     assert!(found.contains("It is in 2 of Coffer's own records") && !found.contains("record-1"), "{found}");
-    assert!(found.lines().last().is_some_and(|it| it.contains(step)), "{found}");
+    assert!(found.contains(step) && found.contains("own records need no step"), "{found}");
     assert!(coffer(&cluster, &format!("{search} -v"), 1).stdout.contains("Secret/record-1"));
 
     let advice = coffer(&cluster, "rotate secret/db", 1).stderr;

@@ -83,27 +83,56 @@ impl Pem {
 
     /// The validity of the first certificate, which in a chain is that of its owner.
     pub fn first_validity(&self) -> Option<Validity> {
-        Some(certificate(self.certificates.first()?).0)
+        Some(Certificate::parse(self.certificates.first()?).validity)
     }
 
-    /// The certificates that are no authorities, or else all, each with its validity.
-    pub(super) fn leaves(&self) -> Vec<(SecretBytes, Validity)> {
-        let all = Vec::from_iter(self.certificates.iter().map(|it| (it, certificate(it))));
-        let has_leaf = all.iter().any(|(_, (_, is_authority))| !is_authority);
-        let leaves = all.into_iter().filter(|(_, (_, is_authority))| !has_leaf || !is_authority);
-        leaves.map(|(text, (validity, _))| (text.clone(), validity)).collect()
+    pub(super) fn certificates(&self) -> Certificates {
+        Certificates(self.certificates.iter().map(Certificate::parse).collect())
     }
 }
 
-/// The validity of a certificate in base64, and whether it is an authority.
-fn certificate(encoded: &SecretBytes) -> (Validity, bool) {
-    let der = STANDARD.decode(encoded).unwrap_or_default();
-    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(&der) else {
-        return (Validity::UNREADABLE, false);
-    };
-    let [issued, expires] = [parsed.validity().not_before, parsed.validity().not_after]
-        .map(|time| Some(time.timestamp().min(Timestamp::MAX.as_second())));
-    (Validity { issued, expires, is_unreadable: false }, parsed.is_ca())
+/// The parsed certificates of one text.
+pub(super) struct Certificates(Vec<Certificate>);
+
+impl Certificates {
+    /// The certificate of a private `key`, in base64 and with its validity.
+    ///
+    /// An RSA or ECDSA key contains its public key. Without that evidence, the first to expire is taken, and an
+    /// authority only if there is no other.
+    pub(super) fn of_key(&self, key: Option<&SecretBytes>) -> Option<(SecretBytes, Validity)> {
+        let key = SecretBytes::new(key.and_then(|it| STANDARD.decode(it).ok()).unwrap_or_default());
+        let fits = |it: &Certificate| {
+            it.key_part.as_ref().is_some_and(|part| memmem::find(key.expose(), part).is_some())
+        };
+        let best = self.0.iter().min_by_key(|it| (!fits(it), it.is_authority, it.validity.expires))?;
+        Some((best.encoded.clone(), best.validity))
+    }
+}
+
+struct Certificate {
+    encoded: SecretBytes,
+    validity: Validity,
+    is_authority: bool,
+    /// Some bytes of its public key, from after the header.
+    key_part: Option<Vec<u8>>,
+}
+
+impl Certificate {
+    fn parse(encoded: &SecretBytes) -> Self {
+        let encoded = encoded.clone();
+        let der = STANDARD.decode(&encoded).unwrap_or_default();
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(&der) else {
+            return Self { encoded, validity: Validity::UNREADABLE, is_authority: false, key_part: None };
+        };
+        let [issued, expires] = [parsed.validity().not_before, parsed.validity().not_after]
+            .map(|time| Some(time.timestamp().min(Timestamp::MAX.as_second())));
+        Self {
+            encoded,
+            validity: Validity { issued, expires, is_unreadable: false },
+            is_authority: parsed.is_ca(),
+            key_part: parsed.public_key().subject_public_key.data.get(12..32).map(<[u8]>::to_vec),
+        }
+    }
 }
 
 /// The JWTs in `text`, each with its validity. That of an encrypted one is unreadable.
@@ -161,7 +190,7 @@ fn credentials_of(user: &Value) -> Vec<(SecretBytes, Validity)> {
     let field = |path: &[&str]| Some(user.str_at(path).as_bytes()).filter(|it| !it.is_empty());
     let certificate = field(&["client-certificate-data"]).map(|encoded| {
         let decoded = STANDARD.decode(Vec::from_iter(encoded.iter().copied().filter(u8::is_ascii_graphic)));
-        let leaf = Pem::find(&decoded.unwrap_or_default()).leaves().into_iter().next();
+        let leaf = Pem::find(&decoded.unwrap_or_default()).certificates().of_key(None);
         leaf.unwrap_or_else(|| (encoded.to_vec().into(), Validity::UNREADABLE))
     });
     // The certificate of this key is in a file.

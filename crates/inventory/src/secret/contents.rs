@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::hash::RandomState;
 
-use coffer_model::annotations::replace_by::{REPLACE_BY, ReplaceBy};
+use coffer_model::annotations::replace_by::ReplaceBy;
 use coffer_model::annotations::{HASH_ANNOTATION, PROVENANCE_PREFIX, refresh};
 use coffer_model::hash::field_manager;
 use coffer_model::json::members;
@@ -41,7 +41,7 @@ impl Contents {
         if secret.secret_type == HELM_RELEASE || secret.is_internal() || secret.is_companion() {
             return Self::default();
         }
-        let replace_by = secret.annotation(REPLACE_BY).map(ReplaceBy::parse);
+        let replace_by = ReplaceBy::of(&secret.metadata);
         let mut credentials = find::credentials(&secret.key().name, &secret.data, hasher);
         // Whatever a person has put into a secret store or given a deadline must not depend on being recognized.
         if credentials.is_empty() && (replace_by.is_some() || secret.annotation(HASH_ANNOTATION).is_some()) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::duration;
 
@@ -19,11 +20,26 @@ pub enum ReplaceBy {
 }
 
 impl ReplaceBy {
-    /// Parses a date, a time in RFC 3339, or a duration above zero.
+    /// Parses a date, a time in RFC 3339, or a duration of at least an hour. `3m` is more likely meant as months.
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let date = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse()).map(Self::Date);
-        date.ok().or_else(|| duration::parse(text).filter(|age| !age.is_zero()).map(Self::MaximumAge))
+        date.ok().or_else(|| {
+            duration::parse(text).filter(|age| Duration::from_hours(1) <= *age).map(Self::MaximumAge)
+        })
+    }
+
+    /// Reads the annotation of a Secret. The result is `Some(None)` if it is invalid, misspelt or a label.
+    pub fn of(metadata: &ObjectMeta) -> Option<Option<Self>> {
+        if let Some(text) = metadata.annotations.as_ref().and_then(|it| it.get(REPLACE_BY)) {
+            return Some(Self::parse(text));
+        }
+        let mut names = metadata.annotations.iter().chain(&metadata.labels).flat_map(|it| it.keys());
+        let is_meant = |name: &String| {
+            let letters = name.replace(['-', '_'], "").to_lowercase();
+            letters == "replaceby" || letters.starts_with("coffer") && letters.ends_with("replaceby")
+        };
+        names.any(is_meant).then_some(None)
     }
 
     /// The deadline for a value that exists `since` then. Both are Unix seconds.
@@ -50,7 +66,9 @@ mod tests {
         ] {
             assert_eq!(ReplaceBy::parse(text).map(|it| it.deadline(100)), Some(deadline), "{text}");
         }
-        for text in ["", "90", "0d", "-1h", "90 days", "1y", "01/02/2030", "2030-02-30", "2030-06", "never"] {
+        for text in
+            ["", "90", "0d", "3m", "-1h", "90 days", "1y", "01/02/2030", "2030-02-30", "2030-06", "never"]
+        {
             assert_eq!(ReplaceBy::parse(text), None, "{text}");
         }
     }

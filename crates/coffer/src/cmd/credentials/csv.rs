@@ -7,12 +7,13 @@ use serde_json::{Value as Json, json};
 use super::output::location;
 
 /// Each column, with the path of its field in the JSON document.
-const COLUMNS: [(&str, &str); 17] = [
+const COLUMNS: [(&str, &str); 18] = [
     ("state", "/state"),
     ("namespace", "/namespace"),
     ("secret", "/secret"),
     ("key", "/key"),
     ("line", "/line"),
+    ("position", "/position"),
     ("kind", "/kind"),
     ("source", "/source"),
     ("since", "/age/time"),

@@ -119,11 +119,13 @@ fn row(credential: &Credential, now: i64, layout: &Layout) -> [String; HEADER.le
     ]
 }
 
-fn key(KeyLocation { key, line, .. }: &KeyLocation) -> String {
-    line.map_or_else(|| key.clone(), |line| format!("{key}:{line}"))
+fn key(KeyLocation { key, line, position, .. }: &KeyLocation) -> String {
+    let line = line.map(|it| format!(":{it}")).unwrap_or_default();
+    let position = position.map(|it| format!("#{it}")).unwrap_or_default();
+    format!("{key}{line}{position}")
 }
 
-/// Formats a location as `NAMESPACE/SECRET/KEY[:LINE]`.
+/// Formats a location as `NAMESPACE/SECRET/KEY[:LINE][#POSITION]`.
 pub(super) fn location(location: &KeyLocation) -> String {
     format!("{}/{}/{}", location.namespace, location.secret, key(location))
 }

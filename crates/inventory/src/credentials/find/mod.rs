@@ -3,6 +3,7 @@
 //! A value's format counts first: PEM, a kubeconfig, a JWT or a password hash. Then the name of its key decides. Any
 //! other text is searched for the credentials inside it, and a single random word counts as a token.
 
+mod statements;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,8 @@ pub struct Found {
     pub key: String,
     /// Its line, if the key has several. The name of a setting is not kept, because it can be part of a value.
     pub line: Option<usize>,
+    /// Its position from 1 among the credentials of the key, if it shares its line with another.
+    pub position: Option<usize>,
     pub kind: Kind,
     pub validity: Validity,
     /// Whether the key has more than this credential, as a URL does.
@@ -146,6 +149,7 @@ fn describe(secret: &str, key: &str, text: &[u8], mut items: Vec<Item>, hasher: 
         Found {
             key: key.to_owned(),
             line: offset.map(|at| 1 + memchr::memchr_iter(b'\n', &text[..at]).count()),
+            position: None,
             kind,
             validity,
             is_embedded,
@@ -153,7 +157,13 @@ fn describe(secret: &str, key: &str, text: &[u8], mut items: Vec<Item>, hasher: 
             identity: hasher.hash_one(value.expose()),
         }
     };
-    items.into_iter().map(describe).collect()
+    let mut found = Vec::from_iter(items.into_iter().map(describe));
+    let lines = Vec::from_iter(found.iter().map(|it| it.line));
+    for (at, credential) in found.iter_mut().enumerate() {
+        let is_shared = 1 < lines.iter().filter(|it| **it == credential.line).count();
+        credential.position = is_shared.then_some(at + 1);
+    }
+    found
 }
 
 /// What the name of `key` says about its value, given the name of the `secret`, the number of its `keys`, and whether
@@ -236,7 +246,8 @@ fn embedded(text: &[u8], is_program: bool) -> Vec<Item> {
     let literals = found.iter().filter(|(_, value)| is_literal(value.expose().trim_ascii()));
     let items =
         literals.filter_map(|(clue, value)| Some(Item::new(kind(clue, value)?, value.expose().trim_ascii())));
-    items.chain(webhooks(text).take(MAX_EACH)).collect()
+    let stated = statements::passwords(text, MAX_CANDIDATES).filter(|it| is_literal(it));
+    items.chain(stated.map(|it| Item::new(Kind::Password, it))).chain(webhooks(text).take(MAX_EACH)).collect()
 }
 
 /// Whether `value` occurs in quotes after the sign of an assignment.
@@ -311,14 +322,19 @@ fn webhooks(text: &[u8]) -> impl Iterator<Item = Item> {
     urls.filter(|url| url.split(|it| *it == b'/').skip(3).any(is_random)).map(|it| Item::new(Kind::Token, it))
 }
 
-/// Blanks the comment lines of a file, which often show examples.
+/// Blanks the comment lines of a file, which often show examples, and the messages of a script.
 fn without_comments(text: &[u8]) -> SecretBytes {
     if !text.trim_ascii().contains(&b'\n') || str::from_utf8(text).is_err() {
         return text.to_vec().into();
     }
     let is_comment =
         |line: &[u8]| matches!(line.trim_ascii_start(), [b'#' | b';', ..] | [b'/', b'/', b' ', ..]);
-    let lines = text.split(|byte| *byte == b'\n').map(|line| if is_comment(line) { &[] } else { line });
+    let is_message = |line: &[u8]| {
+        line.trim_ascii_start().starts_with(b"echo ") && !line.iter().any(|it| b">|&;\\".contains(it))
+    };
+    let lines = text
+        .split(|byte| *byte == b'\n')
+        .map(|line| if is_comment(line) || is_message(line) { &[] } else { line });
     Vec::from_iter(lines).join(&b'\n').into()
 }
 
@@ -336,18 +352,19 @@ fn certificates<'a>(files: &[(&'a String, Pem)]) -> Vec<(&'a String, Item)> {
         let name = stem(key);
         let partner =
             public.iter().take(MAX_BLOCKS).find(|(.., stem)| *stem == name).or(is_one_pair.then(|| own[0]));
-        let (holder, leaves) = match partner {
-            Some((other, certificates, _)) if !pem.has_certificate() => (*other, certificates.leaves()),
-            _ => (*key, pem.leaves()),
+        let (place, certificates) = match partner {
+            Some((other, public, _)) if !pem.has_certificate() => (*other, public.certificates()),
+            _ => (*key, pem.certificates()),
         };
-        let mut leaves = leaves.into_iter().map(Item::dated(Kind::Certificate));
-        found.extend(pem.keys.iter().map(|private| match leaves.next() {
-            Some(certificate) => (holder, certificate),
+        found.extend(pem.keys.iter().map(|private| match certificates.of_key(Some(private)) {
+            Some(certificate) => (place, Item::dated(Kind::Certificate)(certificate)),
             None => (*key, Item::new(Kind::PrivateKey, private.expose())),
         }));
     }
-    for (key, pem, _) in public.iter().filter(|(key, ..)| *key == "tls.crt") {
-        found.extend(pem.leaves().into_iter().take(1).map(|it| (*key, Item::dated(Kind::Certificate)(it))));
+    if let Some((key, pem, _)) = public.iter().find(|(key, ..)| *key == "tls.crt")
+        && !found.iter().any(|(place, _)| place == key)
+    {
+        found.extend(pem.certificates().of_key(None).map(|it| (*key, Item::dated(Kind::Certificate)(it))));
     }
     found
 }

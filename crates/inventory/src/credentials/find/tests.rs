@@ -99,6 +99,32 @@ fn the_name_and_the_form_of_a_value_decide() {
 }
 
 #[test]
+fn a_password_is_found_in_a_statement_unless_it_is_a_variable() {
+    for text in [
+        "CREATE USER app WITH PASSWORD 'PW';",
+        "create user app identified with sha256 by 'PW';",
+        "define( 'DB_PASSWORD', 'PW' );",
+        "$a = ['db_password' => 'PW'];",
+        "mysqldump -u root -pPW shop",
+        "curl -s -u admin:PW https://example.com",
+        "docker login --password PW r",
+        "db:5432:shop:app:PW\r",
+        r#""app" "PW""#,
+    ] {
+        let file = |value| format!("#!/bin/sh\n{}\necho \"password: changed\"\n", text.replace("PW", value));
+        let found = find(&[("file", &file("s3cret")), ("password", "s3cret")]);
+        assert!(matches!(&found[..], [one, other] if one.identity == other.identity), "{text}");
+        assert!(find(&[("file", &file("${FROM_OUTSIDE}"))]).is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn the_credentials_of_one_line_are_numbered() {
+    let found = find(&[("a", r#"{"r":{"password":"one"},"s":{"password":"two"}}"#), ("password", "x")]);
+    assert_eq!(Vec::from_iter(found.iter().map(|it| it.position)), [Some(1), Some(2), None]);
+}
+
+#[test]
 fn a_password_and_the_url_that_contains_it_have_one_identity() {
     let found =
         find(&[("other-password", "x"), ("password", "p@ss\n"), ("url", "mysql://app:p%40ss@db/app")]);
@@ -138,6 +164,10 @@ fn a_certificate_counts_with_its_key_and_an_authority_alone_does_not() {
         "all.pem certificate 2030",
     );
     check(&[("ca.crt", &authority), ("ssh-privatekey", &key)], "ssh-privatekey private-key");
+    for year in [2020, 2040] {
+        let (pinned, _) = certificate(year, IsCa::NoCa);
+        check(&[("all.pem", &format!("{pinned}{leaf}{key}"))], "all.pem certificate 2030");
+    }
     check(&[("ca.crt", &authority)], "");
     check(&[("tls.crt", &leaf.replace("MII", "AAA"))], "tls.crt certificate unreadable");
     check(&[("tls.crt", "placeholder")], "tls.crt certificate unreadable");

@@ -63,6 +63,8 @@ pub struct KeyLocation {
     pub key: String,
     /// The line, in a value that has several.
     pub line: Option<usize>,
+    /// Its position from 1 among the credentials of the key, if it shares its line with another.
+    pub position: Option<usize>,
     /// When the Secret was created, in Unix seconds.
     #[serde(skip)]
     pub created: i64,
@@ -176,7 +178,7 @@ impl Credential {
             time <= horizon && !is_handled
         };
         let cause = if places.iter().any(|it| matches!(it.replace_by, Some(None))) {
-            "coffer.dev/replace-by must be a date or a maximum age, such as 2030-06-30 or 90d"
+            "the deadline must be the annotation coffer.dev/replace-by, with a date or an age such as 2030-06-30 or 90d"
         } else if deadline.is_none() && places.iter().any(|it| it.found.validity.is_unreadable) {
             "the value's expiry cannot be read; state it with coffer.dev/replace-by"
         } else if rules().any(|it| is_due(&(it.deadline(earliest), ExpiryBasis::ReplaceBy))) {
@@ -239,6 +241,7 @@ impl KeyLocation {
             secret: secret.name.clone(),
             key: found.key.clone(),
             line: found.line,
+            position: found.position,
             created: *created,
         }
     }

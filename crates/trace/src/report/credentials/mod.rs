@@ -192,7 +192,12 @@ impl Credentials {
         let gaps = gaps.into_iter().filter(|it| 0 < it.0);
         not_checked.extend(gaps.map(|(number, what, noun)| format!("{what} {}", count(number, noun))));
         not_checked.extend(
-            ["values outside Secrets", "compressed values", "uses by custom resources"].map(str::to_owned),
+            [
+                "values outside Secrets",
+                "compressed values and unrecognized formats",
+                "uses by custom resources",
+            ]
+            .map(str::to_owned),
         );
 
         let summary = Summary::new(&result, &not_checked).to_string();

@@ -178,6 +178,20 @@ async fn a_deadline_is_met_missed_or_unknown() {
 }
 
 #[tokio::test]
+async fn a_misplaced_deadline_is_unknown() {
+    for (field, name, expected) in [
+        ("annotations", "coffer.dev/replace_by", State::Unknown),
+        ("annotations", "coffer.io/replaceBy", State::Unknown),
+        ("labels", "coffer.dev/replace-by", State::Unknown),
+        ("annotations", "example.com/replace-by", State::NeverRotated),
+    ] {
+        let mut object = secret("a", (1, 1), &[("token", "x")]);
+        object["metadata"][field][name] = "90d".into();
+        assert_eq!(list(vec![object]).await[0].state, expected, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_short_lived_token_is_due_only_if_nothing_renews_it_in_time() {
     for (token, writer, expected) in [
         (jwt(1, 31), None, State::Ok),

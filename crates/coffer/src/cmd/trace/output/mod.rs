@@ -140,6 +140,11 @@ pub(crate) fn locations(found: &Locations, paint: Paint, verbose: bool) -> Strin
     for location in others.iter().filter(|it| !it.next.is_empty()) {
         printer.line(&format!("  {} in {}: {}", location.object, location.namespace, location.next));
     }
+    if found.locations.iter().any(|it| it.internal) {
+        printer.line(
+            "  Coffer's own records need no step, because the revocation makes the value in them useless.",
+        );
+    }
     printer.text
 }
 

@@ -50,6 +50,11 @@ fn credentials_are_listed_in_each_format_and_gate_a_pipeline() {
     );
     assert_eq!(coffer(&cluster, "credentials --older-than 90d -o name", 1).stdout, "default/api\n");
 
+    for trace in ["trace secret/api", "trace --all"] {
+        assert!(coffer(&cluster, trace, 1).stdout.contains("the credential expired"), "{trace}");
+    }
+    coffer(&cluster, "trace secret/api --wait --timeout 5m", 0);
+
     let table = coffer(&cluster, "credentials -v", 0).stdout;
     assert!(table.starts_with("3 credentials: 1 expired, 1 unknown, 1 never rotated."), "{table}");
     assert!(table.contains("setup secret/db --password-key password"), "{table}");

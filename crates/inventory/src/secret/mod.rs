@@ -5,6 +5,7 @@ pub mod lifetimes;
 mod subject;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::RandomState;
 use std::time::Duration;
 
 use coffer_model::ObjectRef;
@@ -20,8 +21,10 @@ use kube::{Client, Error};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
+use self::contents::Contents;
 use self::lifetimes::Lifetimes;
 pub use self::subject::Subject;
+use crate::credentials::kind::Kind;
 use crate::credentials::validity::Pem;
 use crate::input::InputKind;
 use crate::recent::RecentReads;
@@ -103,6 +106,8 @@ pub struct Outline {
     pub certificate_start: Option<i64>,
     pub certificate_expiry: Option<i64>,
     pub credential_expiry: Option<i64>,
+    /// See [`Secret::token_expiry`].
+    pub token_expiry: Option<i64>,
     /// `KIND/NAME` of the object that manages the Secret, or "".
     pub owner: String,
     /// The Unix time of the Secret's last write, according to its `managedFields`.
@@ -342,6 +347,20 @@ impl Secret {
         Some(self.certificate_validity()?.1)
     }
 
+    /// The first expiry that a JWT or a kubeconfig in a Secret states, in Unix seconds.
+    pub fn token_expiry(&self) -> Option<i64> {
+        // Few Secrets have either, so the others are not examined.
+        let has = |mark: &str| {
+            self.data.values().any(|it| memchr::memmem::find(it.expose(), mark.as_bytes()).is_some())
+        };
+        if self.kind != InputKind::Secret || !(has("eyJ") || has("client-certificate-data")) {
+            return None;
+        }
+        let found = Contents::of(self, &RandomState::new()).credentials;
+        let tokens = found.iter().filter(|it| matches!(it.kind, Kind::Jwt | Kind::Kubeconfig));
+        tokens.filter_map(|it| it.validity.expires).min()
+    }
+
     fn certificate_validity(&self) -> Option<(i64, i64)> {
         let chain = self.data.get("tls.crt").filter(|_| self.kind == InputKind::Secret)?;
         let validity = Pem::find(chain.expose()).first_validity()?;
@@ -360,6 +379,7 @@ impl Secret {
             edited: self.is_edited(),
             certificate_start,
             certificate_expiry,
+            token_expiry: self.token_expiry(),
             credential_expiry: lifetimes::stated_expiry(&self.metadata),
             owner: self.owner().map(|owner| owner.object.to_string()).unwrap_or_default(),
             written: self.written(),

@@ -20,12 +20,12 @@ pub enum ReplaceBy {
 }
 
 impl ReplaceBy {
-    /// Parses a date, a time in RFC 3339, or a duration of at least an hour. `3m` is more likely meant as months.
+    /// Parses a date, a time in RFC 3339, or a duration of at least a day. `3m` is more likely meant as months.
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let date = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse()).map(Self::Date);
         date.ok().or_else(|| {
-            duration::parse(text).filter(|age| Duration::from_hours(1) <= *age).map(Self::MaximumAge)
+            duration::parse(text).filter(|age| Duration::from_hours(24) <= *age).map(Self::MaximumAge)
         })
     }
 
@@ -62,13 +62,24 @@ mod tests {
             (" 1970-01-03\n", 172_800),
             ("1970-01-03T01:00:00+01:00", 172_800),
             ("2d", 172_900),
-            ("1h", 3700),
+            ("24h", 86_500),
         ] {
             assert_eq!(ReplaceBy::parse(text).map(|it| it.deadline(100)), Some(deadline), "{text}");
         }
-        for text in
-            ["", "90", "0d", "3m", "-1h", "90 days", "1y", "01/02/2030", "2030-02-30", "2030-06", "never"]
-        {
+        for text in [
+            "",
+            "90",
+            "0d",
+            "3m",
+            "23h",
+            "-1h",
+            "90 days",
+            "1y",
+            "01/02/2030",
+            "2030-02-30",
+            "2030-06",
+            "never",
+        ] {
             assert_eq!(ReplaceBy::parse(text), None, "{text}");
         }
     }

@@ -11,7 +11,7 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::list;
 use coffer_inventory::secret::Subject;
 
-pub(crate) use self::secret::{certificate, credential};
+pub(crate) use self::secret::{certificate, credential, token};
 use super::cause::Cause;
 use super::facts::{Conclusion, Facts};
 use super::remedy::Remedy;

@@ -51,6 +51,10 @@ impl<'a> Judge<'a> {
         if let Some(expired) = secret.lifetimes.expires.and_then(|it| credential(it, self.inventory)) {
             found.add(expired.severity, Cause::Expiry(expired));
         }
+        let stated = secret.token_expiry().filter(|_| secret.lifetimes.expires.is_none());
+        if let Some(expired) = stated.and_then(|it| token(it, self.inventory, self.options)) {
+            found.add(expired.severity, Cause::Expiry(expired));
+        }
         for name in &secret.lifetimes.unread {
             found.skipped(&format!("the companion Secret {name}"));
         }
@@ -120,6 +124,13 @@ impl<'a> Judge<'a> {
 pub(crate) fn credential(expiry: i64, inventory: &Inventory) -> Option<Finding> {
     lifetimes::finding(expiry, inventory.now)
         .map(|message| Finding::new(Problem, FindingKind::Other, message))
+}
+
+/// The finding on a JWT or a kubeconfig that has expired. It says nothing about an old value, so it holds no wait.
+pub(crate) fn token(expiry: i64, inventory: &Inventory, options: &Options) -> Option<Finding> {
+    let severity = if options.mode().waits() { Warning } else { Problem };
+    lifetimes::finding(expiry, inventory.now)
+        .map(|message| Finding::new(severity, FindingKind::Other, message))
 }
 
 /// The finding on a certificate that has expired or expires soon.

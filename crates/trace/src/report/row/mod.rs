@@ -243,6 +243,11 @@ pub(crate) fn row(
         listed.add(finding);
         listed.report(ProblemKind::Expired, None, credential_expiry);
     }
+    let stated = secret.and_then(|secret| secret.token_expiry).filter(|_| credential_expiry.is_none());
+    if let Some(finding) = stated.and_then(|it| judge::token(it, inventory, options)) {
+        listed.add(finding);
+        listed.report(ProblemKind::Expired, None, stated);
+    }
 
     if secret.is_some_and(|secret| secret.deleting) {
         listed.note(Severity::Problem, "being deleted");

@@ -31,7 +31,7 @@ use crate::serve::options::Options;
 use crate::serve::pipeline::Pipeline;
 use crate::serve::tls::server_config;
 use crate::serve::{InProcess, listener};
-use crate::service_addresses::Range;
+use crate::service_addresses::{InUse, Range};
 use crate::standard_checks;
 use crate::state::Server;
 pub use crate::state::{Answer, Make, Route};
@@ -188,6 +188,7 @@ impl Foundation {
             clock: config.clock,
             random: config.random,
             service_range: config.service_range,
+            services_in_use: InUse::default(),
             stop: stop.clone(),
         });
 

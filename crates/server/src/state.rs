@@ -15,7 +15,7 @@ use crate::health::HealthCheck;
 use crate::kubelet::Kubelets;
 use crate::metrics::Metrics;
 use crate::resources::Resources;
-use crate::service_addresses::range::Range;
+use crate::service_addresses::{InUse, Range};
 
 /// Everything that handlers share.
 pub(crate) struct Server {
@@ -32,6 +32,7 @@ pub(crate) struct Server {
     pub(crate) metrics: Metrics,
     /// The range from which Services get their cluster IPs.
     pub(crate) service_range: Range,
+    pub(crate) services_in_use: InUse,
     /// Cancelled at shutdown, which ends watches and streams.
     pub(crate) stop: CancellationToken,
 }

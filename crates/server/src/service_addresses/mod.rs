@@ -4,34 +4,31 @@
 //! in `controllers/address_repair.rs` deletes those that an interrupted write leaves. Absent: dual-stack Services, and
 //! health check node ports.
 
+mod in_use;
 mod node_ports;
 pub(crate) mod range;
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_auth::ports::{GroupResource, Interest};
-use coffer_store::registry::{DeleteCheck, ListRequest, Preconditions, Predicate, ReadAt, Stored};
+use coffer_auth::ports::GroupResource;
+use coffer_store::registry::{DeleteCheck, Preconditions, ReadAt};
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, Shown, go_quote, to_status};
 use coffer_types::{Status, Value, random};
 
+use self::in_use::Allocation;
+pub(crate) use self::in_use::InUse;
 use self::node_ports::node_port;
 pub(crate) use self::node_ports::{NODE_PORTS_FIELD, node_ports_field};
 pub use self::range::Range;
 use crate::handlers::write::Scope;
-use crate::resources::Resource;
 use crate::state::Server;
 
 /// The label of an IPAddress that names its creator.
 pub(crate) const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 /// The value of [`MANAGED_BY`] on the addresses that an API server reserves.
 pub(crate) const ALLOCATOR: &str = "ipallocator.k8s.io";
-
-/// How many random cluster IPs are tried for a Service before the free ones are listed.
-const RANDOM_ATTEMPTS: usize = 2;
 
 /// What one write of a Service holds until it ends.
 #[derive(Debug, Default)]
@@ -229,86 +226,46 @@ async fn claim(
         let shown = Shown::verbatim(format!("[{}]", go_quote(wanted)));
         to_status("", "Service", service.name(), &[FieldError::invalid(&path, shown, why)])
     };
-    if let Ok(address) = wanted.parse::<Ipv4Addr>()
-        && !range.contains(address)
-    {
+    let Ok(address) = wanted.parse::<Ipv4Addr>() else {
+        let address = claim_first(scope, service, range.all(random_number(scope)?), claims).await?;
+        return address.ok_or_else(|| Status::internal("failed to allocate a serviceIP: range is full"));
+    };
+    if !range.contains(address) {
         let why = format!(
             "failed to allocate IP {wanted}: the provided IP ({wanted}) is not in the valid range. The range of valid \
              IPs is {range}"
         );
         return Err(invalid(why));
     }
-    if !wanted.is_empty() {
-        if try_claim(scope, service, wanted, claims).await? {
-            return Ok(wanted.to_owned());
-        }
-        return Err(invalid(format!("failed to allocate IP {wanted}: provided IP is already allocated")));
-    }
-
-    // In a range with room, a random address is likely to be free. Otherwise every free one is tried.
-    for _ in 0..RANDOM_ATTEMPTS {
-        let address = range.any(random_number(scope)?).to_string();
-        if try_claim(scope, service, &address, claims).await? {
-            return Ok(address);
-        }
-    }
-    let reservations = scope.server.resources.preferred(&addresses()).ok_or_else(no_addresses)?;
-    let reserved = list(&reservations, Interest::Whole).await?;
-    let services = list(scope.resource, Interest::Whole).await?;
-    let used = services.iter().filter_map(|service| service.field(CLUSTER_IP));
-    let used = BTreeSet::from_iter(used.chain(reserved.iter().map(|address| address.name.as_str())));
-    for address in range.all(random_number(scope)?).map(|address| address.to_string()) {
-        if !used.contains(address.as_str()) && try_claim(scope, service, &address, claims).await? {
-            return Ok(address);
-        }
-    }
-    Err(Status::internal("failed to allocate a serviceIP: range is full"))
+    let address = claim_first(scope, service, std::iter::once(address), claims).await?;
+    address
+        .ok_or_else(|| invalid(format!("failed to allocate IP {wanted}: provided IP is already allocated")))
 }
 
-/// The selectable field with a Service's address.
-const CLUSTER_IP: &str = "spec.clusterIP";
-
-/// Selects the Services that have this cluster IP.
-struct HasAddress(String);
-
-impl Predicate for HasAddress {
-    fn is_everything(&self) -> bool {
-        false
-    }
-
-    fn matches(&self, service: &Stored) -> bool {
-        service.field(CLUSTER_IP) == Some(&self.0)
-    }
-}
-
-/// Reserves `address` for a Service, and returns whether it was free.
-async fn try_claim(
+/// Reserves the first free address among `candidates` for a Service.
+async fn claim_first(
     scope: &Scope<'_>,
     service: &Value,
-    address: &str,
+    mut candidates: impl Iterator<Item = Ipv4Addr>,
     claims: &mut Claims,
-) -> Result<bool, Status> {
+) -> Result<Option<String>, Status> {
     // An IPAddress object normally reserves an address, but a Service that `coffer sync` has copied from another site
     // has none here. So the addresses of the other Services are checked too.
-    let holders = list(scope.resource, HasAddress(address.to_owned())).await?;
-    if holders.iter().any(|holder| !is_same_service(scope, service, holder)) {
-        return Ok(false);
-    }
-    if scope.options.dry_run {
-        return Ok(true);
-    }
-    match reserve(scope, service, address).await {
-        Ok(is_new) => {
-            claims.address = is_new.then(|| address.to_owned());
-            Ok(true)
+    while let Some(address) = InUse::first_free(scope, service, &mut candidates, Allocation::Address).await? {
+        let address = address.to_string();
+        if scope.options.dry_run {
+            return Ok(Some(address));
         }
-        Err(status) if status.reason == "AlreadyExists" => Ok(false),
-        Err(status) => Err(status),
+        match reserve(scope, service, &address).await {
+            Ok(is_new) => {
+                claims.address = is_new.then(|| address.clone());
+                return Ok(Some(address));
+            }
+            Err(status) if status.reason == "AlreadyExists" => {}
+            Err(status) => return Err(status),
+        }
     }
-}
-
-fn no_addresses() -> Status {
-    Status::internal("no resource of addresses")
+    Ok(None)
 }
 
 fn random_number(scope: &Scope<'_>) -> Result<u32, Status> {
@@ -320,7 +277,11 @@ fn random_number(scope: &Scope<'_>) -> Result<u32, Status> {
 /// Creates the IPAddress that reserves `address` for a Service. Returns false if that Service already holds it, and
 /// fails with `AlreadyExists` if another does.
 async fn reserve(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bool, Status> {
-    let resource = scope.server.resources.preferred(&addresses()).ok_or_else(no_addresses)?;
+    let resource = scope
+        .server
+        .resources
+        .preferred(&addresses())
+        .ok_or_else(|| Status::internal("no resource of addresses"))?;
 
     let mut object = Value::object();
     object.set_type("networking.k8s.io/v1", "IPAddress");
@@ -351,21 +312,4 @@ async fn reserve(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bo
         }
         outcome => outcome.map(|_| true),
     }
-}
-
-/// Lists the current objects of `resource` that match `predicate`, without decoding them.
-async fn list(resource: &Resource, predicate: impl Predicate) -> Result<Vec<Arc<Stored>>, Status> {
-    let request = ListRequest {
-        namespace: String::new(),
-        name: None,
-        at: ReadAt::Latest,
-        limit: 0,
-        continue_token: String::new(),
-        predicate: Arc::new(predicate),
-    };
-    Ok(resource.registry()?.list(request).await?.items)
-}
-
-fn is_same_service(scope: &Scope<'_>, service: &Value, stored: &Stored) -> bool {
-    stored.name == service.name() && stored.namespace == scope.namespace
 }

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use coffer_auth::ports::GroupResource;
-use coffer_store::registry::{Preconditions, Predicate, Stored};
+use coffer_store::registry::Preconditions;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, to_status};
 use coffer_types::{Status, Value, random};
 
-use super::{AlwaysDelete, is_same_service, list, random_number};
+use super::{Allocation, AlwaysDelete, InUse, random_number};
 use crate::handlers::write::Scope;
 use crate::state::Server;
 
@@ -89,37 +89,14 @@ async fn lock_any(
 ) -> Result<i64, Status> {
     let count = RANGE.end() - RANGE.start() + 1;
     let start = i64::from(random_number(scope)?);
-    // The used ports are listed only once a random one has turned out to be among them.
-    let mut used: Option<BTreeSet<i64>> = None;
-    for port in (0..count).map(|offset| RANGE.start() + (start + offset) % count) {
-        if own.contains(&port) || used.as_ref().is_some_and(|used| used.contains(&port)) {
-            continue;
-        }
+    let ports = (0..count).map(|offset| RANGE.start() + (start + offset) % count);
+    let mut ports = ports.filter(|port| !own.contains(port));
+    while let Some(port) = InUse::first_free(scope, service, &mut ports, Allocation::Port).await? {
         if try_lock(scope, service, port, locks).await? {
             return Ok(port);
         }
-        if used.is_none() {
-            let services = list(scope.resource, HasPort(",".to_owned())).await?;
-            let fields = services.iter().filter_map(|service| service.field(NODE_PORTS_FIELD));
-            used = Some(
-                fields.flat_map(|field| field.split(',')).filter_map(|port| port.parse().ok()).collect(),
-            );
-        }
     }
     Err(Status::internal("failed to allocate a nodePort: range is full"))
-}
-
-/// Selects the Services whose [`NODE_PORTS_FIELD`] contains this string.
-struct HasPort(String);
-
-impl Predicate for HasPort {
-    fn is_everything(&self) -> bool {
-        false
-    }
-
-    fn matches(&self, service: &Stored) -> bool {
-        service.field(NODE_PORTS_FIELD).is_some_and(|ports| ports.contains(&self.0))
-    }
 }
 
 /// Locks a port, and returns whether it is free. A dry run locks nothing.
@@ -136,8 +113,7 @@ async fn try_lock(
             Err(status) => return Err(status),
         }
     }
-    let holders = list(scope.resource, HasPort(format!("{port},"))).await?;
-    Ok(holders.iter().all(|holder| is_same_service(scope, service, holder)))
+    Ok(InUse::first_free(scope, service, [port], Allocation::Port).await?.is_some())
 }
 
 /// The lock of one node port.

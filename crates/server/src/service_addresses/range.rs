@@ -55,15 +55,10 @@ impl Range {
         0 < offset && offset < self.size() - 1
     }
 
-    /// Maps a random number to a usable address other than [`Self::first`].
-    pub(super) fn any(&self, random: u32) -> Ipv4Addr {
-        Ipv4Addr::from(self.base + 2 + random % (self.size() - 3))
-    }
-
-    /// Returns every address that [`Self::any`] can return, starting with that of `random`.
+    /// Returns every usable address other than [`Self::first`], starting with the one that `random` chooses.
     pub(super) fn all(self, random: u32) -> impl Iterator<Item = Ipv4Addr> {
         let count = self.size() - 3;
-        (0..count).map(move |offset| self.any(random % count + offset))
+        (0..count).map(move |offset| Ipv4Addr::from(self.base + 2 + (random % count + offset) % count))
     }
 }
 
@@ -84,7 +79,7 @@ mod tests {
             assert!(text.parse::<Range>().is_err(), "{text}");
         }
         let small: Range = "10.0.0.0/29".parse().expect("a range");
-        let all: BTreeSet<Ipv4Addr> = (0..100).map(|random| small.any(random)).collect();
+        let all: BTreeSet<Ipv4Addr> = small.all(u32::MAX).collect();
         assert_eq!(all.len(), 5, "all but the network, the server and the broadcast");
         assert!(all.iter().all(|address| small.contains(*address) && *address != small.first()));
         assert!(!small.contains(Ipv4Addr::new(10, 0, 0, 0)) && !small.contains(Ipv4Addr::new(10, 0, 0, 7)));

@@ -59,3 +59,57 @@ async fn the_range_is_full_only_when_every_address_is_used() {
     assert_eq!(client.delete(&format!("{SERVICES}/s7"), "").await.code, 200);
     assert_eq!(create(253).await.code, 201);
 }
+
+fn node_port_service(name: &str, port: u16) -> String {
+    let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
+    json!({"metadata": {"name": name}, "spec": spec}).to_string()
+}
+
+#[tokio::test]
+async fn a_node_port_is_free_as_soon_as_its_service_gives_it_up() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let create = async |name: &str, port| client.post(SERVICES, &node_port_service(name, port)).await.code;
+    assert_eq!([create("moved", 30_001).await, create("deleted", 30_002).await], [201, 201]);
+
+    let moved = client.put(&format!("{SERVICES}/moved"), &node_port_service("moved", 30_003)).await;
+    assert_eq!(moved.code, 200, "{}", moved.text);
+    assert_eq!(client.delete(&format!("{SERVICES}/deleted"), "").await.code, 200);
+
+    let codes = [create("a", 30_001).await, create("b", 30_002).await, create("c", 30_003).await];
+    assert_eq!(codes, [201, 201, 422]);
+}
+
+#[tokio::test]
+async fn a_service_keeps_its_address_without_a_reservation() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let create = async |name: &str| {
+        let spec = json!({"clusterIP": "10.0.0.7", "ports": [{"port": 80}]});
+        client.post(SERVICES, &json!({"metadata": {"name": name}, "spec": spec}).to_string()).await
+    };
+    assert_eq!(create("copied").await.code, 201);
+    assert_eq!(client.delete("/apis/networking.k8s.io/v1/ipaddresses/10.0.0.7", "").await.code, 200);
+
+    assert!(create("second").await.text.contains("provided IP is already allocated"));
+}
+
+#[tokio::test]
+async fn creating_a_service_reads_no_other_one() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let fetched = async || {
+        let metrics = client.get("/metrics").await.text;
+        let series = metrics.lines().filter(|line| line.contains("_list_fetched_objects_total{"));
+        let services = series.filter(|line| line.contains("services\""));
+        services.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum::<usize>()
+    };
+
+    for number in 0..20 {
+        assert_eq!(client.post(SERVICES, &node_port_service(&format!("s{number}"), 0)).await.code, 201);
+    }
+    assert_eq!(fetched().await, 0);
+
+    client.get(SERVICES).await;
+    assert_eq!(fetched().await, 20, "the metric counts what a list reads");
+}

@@ -148,13 +148,14 @@ impl Shell {
                 moved.into_iter().for_each(|key| self.enqueue(key));
 
                 let sequences = confirmed.iter().map(|key| self.controller.reconcile(key).into()).collect();
-                let performed = self.perform_all(sequences).await;
-                if performed == Performed::All {
+                let has_timed_out = self.perform_all(sequences).await;
+                // One batch that succeeds says nothing about the others of a retry.
+                if !self.retry_planned && self.watches.is_idle() {
                     self.failures = 0;
                 }
                 // A dead webhook would cost its timeout for each batch, while other queues wait. The retry brings the
                 // keys back.
-                if performed == Performed::DeletionTimedOut {
+                if has_timed_out {
                     self.watches.clear(&inputs);
                 }
             }
@@ -181,9 +182,9 @@ impl Shell {
     }
 
     /// Performs the sequences concurrently, and the actions of each in order, including those that follow from their
-    /// results. A failure schedules a retry.
-    async fn perform_all(&mut self, mut sequences: Vec<VecDeque<Action>>) -> Performed {
-        let mut performed = Performed::All;
+    /// results. A failure schedules a retry. Returns whether a deletion has timed out.
+    async fn perform_all(&mut self, mut sequences: Vec<VecDeque<Action>>) -> bool {
+        let mut has_timed_out = false;
         while sequences.iter().any(|sequence| !sequence.is_empty()) {
             let started = self.clock.monotonic();
             let mut running = Vec::new();
@@ -208,18 +209,13 @@ impl Shell {
                         let controller = self.controller.name();
                         tracing::warn!(controller, error, "an action failed and will be retried");
                         self.schedule_retry();
-                        let timed_out = 500 <= status.code && started + TIMED_OUT <= self.clock.monotonic();
-                        let failure = if is_deletion && timed_out {
-                            Performed::DeletionTimedOut
-                        } else {
-                            Performed::Some
-                        };
-                        performed = performed.max(failure);
+                        let is_late = started + TIMED_OUT <= self.clock.monotonic();
+                        has_timed_out |= is_deletion && 500 <= status.code && is_late;
                     }
                 }
             }
         }
-        performed
+        has_timed_out
     }
 
     /// Schedules a resync with exponential backoff, unless one is already scheduled.
@@ -231,14 +227,6 @@ impl Shell {
         self.failures = self.failures.saturating_add(1);
         self.timers.start(delay, Event::Resync);
     }
-}
-
-/// Which of some actions have succeeded, from the best case to the worst.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Performed {
-    All,
-    Some,
-    DeletionTimedOut,
 }
 
 /// Takes the first action of a sequence. Adjacent creations are independent, so they are taken together, and the store

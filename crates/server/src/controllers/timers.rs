@@ -1,7 +1,8 @@
 //! The timers of one controller. They start over after a time in which the store was out of reach.
 //!
 //! A timer usually waits for a change that does not come, such as a node's heartbeat. That proves nothing while no
-//! change can be written or received, as when the store is down or this process is suspended.
+//! change can be written or received, as when the store is down, this process is suspended, or the controller is busy
+//! with one long action.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -40,6 +40,12 @@ struct Queue {
     batch: Option<Batch>,
 }
 
+impl Queue {
+    fn is_empty(&self) -> bool {
+        self.batch.is_none() && self.waiting.is_empty()
+    }
+}
+
 struct Batch {
     keys: Vec<Key>,
     query: u64,
@@ -83,6 +89,11 @@ impl Watches {
         self.queues.entry(inputs).or_default().waiting.insert(key);
     }
 
+    /// Whether no key is queued.
+    pub(super) fn is_idle(&self) -> bool {
+        self.queues.values().all(Queue::is_empty)
+    }
+
     /// Drops the keys that wait for `inputs`.
     pub(super) fn clear(&mut self, inputs: &Inputs) {
         self.queues.remove(inputs);
@@ -90,7 +101,7 @@ impl Watches {
 
     /// Sends the queries for the next batch of each queue that has none.
     pub(super) fn query(&mut self) {
-        self.queues.retain(|_, queue| queue.batch.is_some() || !queue.waiting.is_empty());
+        self.queues.retain(|_, queue| !queue.is_empty());
         for (inputs, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.batch.is_none()) {
             self.queries += 1;
             let watches = match inputs {

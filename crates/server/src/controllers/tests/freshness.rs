@@ -53,3 +53,51 @@ fn a_timer_starts_over_after_an_outage() {
         assert_eq!(end, Some(expected), "{outage:?}");
     }
 }
+
+/// A controller with two queues, of which one always fails. It counts its resyncs.
+struct HalfBroken(Arc<AtomicUsize>);
+
+impl Controller for HalfBroken {
+    fn name(&self) -> &'static str {
+        "test"
+    }
+
+    fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
+        vec![core("pods"), core("secrets")]
+    }
+
+    fn step(&mut self, event: Event) -> Vec<Action> {
+        match event {
+            Event::Read { namespace, .. } if namespace == "pods" => std::panic::resume_unwind(Box::new(())),
+            Event::Resync => {
+                self.0.fetch_add(1, Ordering::Relaxed);
+                queue(["pods", "secrets"].map(Key::named))
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn inputs(&self, key: &Key) -> Option<Vec<GroupResource>> {
+        Some(vec![core(&key.name)])
+    }
+
+    fn reconcile(&self, key: &Key) -> Vec<Action> {
+        vec![Action::Read { namespace: key.name.clone(), resources: Vec::new() }]
+    }
+}
+
+#[test]
+fn retries_slow_down_although_other_keys_succeed() {
+    let clock = Arc::new(SimClock::new(Default::default()));
+    let resyncs = Arc::new(AtomicUsize::new(0));
+    let controller = Box::new(HalfBroken(resyncs.clone()));
+    let mut shell = Box::pin(run(controller, Arc::new(MemoryObjects::default()), clock.clone()));
+
+    for _ in 0..590 {
+        clock.advance(Duration::from_millis(100));
+        (0..10).for_each(|_| assert!(shell.as_mut().now_or_never().is_none()));
+    }
+
+    // The periodic resync after 30 s, and retries after 0.5, 1, 2, 4 and 8 s more.
+    assert_eq!(resyncs.load(Ordering::Relaxed), 6);
+}

@@ -174,7 +174,9 @@ pub(crate) async fn answer_version_2(call: &Call, served: &Served) -> Result<Res
     };
     let document = served.documents.get(Source::All, format.name(), build);
     // The index of v3 has the hash of everything that v2 describes.
-    tagged(call, index(served).await?.tag(), document, content_type).await
+    let mut response = tagged(call, index(served).await?.tag(), document, content_type).await?;
+    response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
 }
 
 /// Returns the part of OpenAPI v2 that describes all built-in resources.

@@ -42,6 +42,15 @@ async fn a_document_changes_with_the_spec_of_a_crd() {
 }
 
 #[tokio::test]
+async fn a_cache_keeps_the_formats_of_openapi_apart() {
+    let api = server().await;
+    for url in ["/openapi/v2", "/openapi/v3/api/v1"] {
+        let answer = Client::new(&api).get(url).await;
+        assert!(answer.headers.get_all("vary").iter().any(|field| field == "Accept"), "{url}");
+    }
+}
+
+#[tokio::test]
 async fn a_deleted_crd_is_in_no_document_and_no_metric() {
     let api = server().await;
     let client = Client::new(&api);

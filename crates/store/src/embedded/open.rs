@@ -57,7 +57,9 @@ impl Embedded {
                 let journal = journal(file, &data)?;
                 match open_verified(JournaledBackend(Arc::clone(&journal)), cache_bytes, &data) {
                     Ok((database, loaded)) => break (journal, database, loaded),
-                    Err(OpenError::NoSpace { .. }) if release_half(&reserve()?, reserve_bytes).is_some() => {
+                    Err(error @ OpenError::NoSpace { .. }) => {
+                        // The attempts end once the reserve is empty.
+                        release_half(&reserve()?, reserve_bytes).ok_or(error)?;
                         journal.roll_back().map_err(|source| OpenError::io(&data, source))?;
                     }
                     Err(error) => return Err(error),

@@ -280,6 +280,8 @@ pub struct WatchOptions {
     /// How long the request will last, if that is known, so that a last bookmark can be sent just before its end. The
     /// stream does not end by itself at that time; the caller drops it.
     pub timeout: Option<Duration>,
+    /// Whether the caller lets events wait until it needs them. The metrics of slow watchers then omit this one.
+    pub is_read_on_demand: bool,
     /// The selectors that an object must match to be reported.
     pub predicate: Arc<dyn Predicate>,
 }

@@ -79,7 +79,7 @@ async fn attempt_create(scope: &mut Scope<'_>, mut object: Value, generate: bool
     let claims = service_addresses::allocate(scope, &mut object, None).await?;
     let outcome = store(scope, object).await;
     match outcome {
-        Ok(_) => claims.keep(scope.server).await,
+        Ok(_) => claims.unlock_ports(scope.server).await,
         Err(_) => claims.release(scope.server).await,
     }
     outcome

@@ -435,6 +435,7 @@ impl RestartingWatch {
                 send_initial_events: None,
                 bookmarks: false,
                 timeout: None,
+                is_read_on_demand: false,
                 predicate,
             })
             .await?;

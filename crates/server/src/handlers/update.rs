@@ -142,7 +142,7 @@ async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result
 
     // For a Service, free the cluster IPs that a failed write has claimed, or those that a successful one has replaced.
     match &result {
-        Ok(_) => claims.keep(scope.server).await,
+        Ok(_) => claims.unlock_ports(scope.server).await,
         Err(_) => claims.release(scope.server).await,
     }
     if let Some(replaced) = replaced.filter(|_| result.is_ok() && !dry_run) {

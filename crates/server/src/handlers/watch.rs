@@ -72,6 +72,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
             send_initial_events: initial,
             bookmarks: options.bookmarks,
             timeout: Some(timeout),
+            is_read_on_demand: false,
             predicate: selection.into_predicate(),
         })
         .await?;

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use coffer_auth::ports::Interest;
 use coffer_store::registry::{EventStream, EventType, ListRequest, ReadAt, Registry, Stored, WatchOptions};
-use coffer_types::meta::Meta as _;
-use coffer_types::{Status, Value};
+use coffer_types::Status;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::Mutex;
 
@@ -29,11 +28,10 @@ pub(super) enum Allocation {
 pub(crate) struct InUse(Mutex<Option<Index>>);
 
 impl InUse {
-    /// Returns the first candidate that no Service other than `service` has. It sees every write that has ended before
-    /// the call.
+    /// Returns the first candidate that no Service has. It queries the store's revision, and so sees every write that
+    /// has ended before the call.
     pub(super) async fn first_free<T: Copy>(
         scope: &Scope<'_>,
-        service: &Value,
         candidates: impl IntoIterator<Item = T>,
         allocation: fn(T) -> Allocation,
     ) -> Result<Option<T>, Status> {
@@ -45,13 +43,7 @@ impl InUse {
             None => Index::list(&**registry).await?,
         };
         let index = slot.insert(index);
-
-        let own = index.services.get(&(scope.namespace.clone(), service.name().to_owned()));
-        Ok(candidates.into_iter().find(|candidate| {
-            let allocation = allocation(*candidate);
-            let is_own = own.is_some_and(|own| own.contains(&allocation));
-            index.holders.get(&allocation).is_none_or(|count| *count == usize::from(is_own))
-        }))
+        Ok(candidates.into_iter().find(|candidate| !index.holders.contains_key(&allocation(*candidate))))
     }
 }
 
@@ -84,6 +76,7 @@ impl Index {
                 send_initial_events: None,
                 bookmarks: false,
                 timeout: None,
+                is_read_on_demand: true,
                 predicate,
             })
             .await?;

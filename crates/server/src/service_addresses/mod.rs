@@ -19,7 +19,6 @@ use coffer_types::{Status, Value, random};
 
 use self::in_use::Allocation;
 pub(crate) use self::in_use::InUse;
-use self::node_ports::node_port;
 pub(crate) use self::node_ports::{NODE_PORTS_FIELD, node_ports_field};
 pub use self::range::Range;
 use crate::handlers::write::Scope;
@@ -74,9 +73,7 @@ pub(crate) async fn allocate(
         set_families(new);
     }
 
-    if matches!(kind.as_str(), "NodePort" | "LoadBalancer")
-        && new.at(&["spec", "allocateLoadBalancerNodePorts"]).and_then(Value::as_bool) != Some(false)
-    {
+    if matches!(kind.as_str(), "NodePort" | "LoadBalancer") {
         let outcome = node_ports::allocate(scope, new, old, &mut claims.ports).await;
         if let Err(status) = outcome {
             claims.release(scope.server).await;
@@ -92,11 +89,11 @@ impl Claims {
         if let Some(address) = &self.address {
             release_address(server, address).await;
         }
-        self.keep(server).await;
+        self.unlock_ports(server).await;
     }
 
     /// Releases only the locks, after the Service has been stored.
-    pub(crate) async fn keep(self, server: &Server) {
+    pub(crate) async fn unlock_ports(self, server: &Server) {
         futures::future::join_all(self.ports.into_iter().map(|lock| lock.release(server))).await;
     }
 }
@@ -164,23 +161,7 @@ fn keep_allocated(new: &mut Value, old: &Value) {
             }
         }
     }
-
-    let has_ports = |kind: String| matches!(kind.as_str(), "NodePort" | "LoadBalancer");
-    if !has_ports(kind(new)) || !has_ports(kind(old)) {
-        return;
-    }
-    let before = old.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
-    let ports = new.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
-    for port in ports.into_iter().flatten() {
-        if node_port(port).is_some() {
-            continue;
-        }
-        let same =
-            |old: &&Value| old.get("port") == port.get("port") && old.get("protocol") == port.get("protocol");
-        if let Some(given) = before.iter().find(same).and_then(|old| old.get("nodePort")).cloned() {
-            port.set(&["nodePort"], given);
-        }
-    }
+    node_ports::keep_allocated(new, old);
 }
 
 /// Makes `clusterIPs` agree with `clusterIP`, for clients that set only the latter.
@@ -251,7 +232,7 @@ async fn claim_first(
 ) -> Result<Option<String>, Status> {
     // An IPAddress object normally reserves an address, but a Service that `coffer sync` has copied from another site
     // has none here. So the addresses of the other Services are checked too.
-    while let Some(address) = InUse::first_free(scope, service, &mut candidates, Allocation::Address).await? {
+    while let Some(address) = InUse::first_free(scope, &mut candidates, Allocation::Address).await? {
         let address = address.to_string();
         if scope.options.dry_run {
             return Ok(Some(address));

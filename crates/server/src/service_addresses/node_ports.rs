@@ -27,7 +27,7 @@ const LOCK_NAMESPACE: &str = "kube-system";
 const LOCK_SECONDS: u64 = 60;
 
 /// Returns the node port of an entry of `spec.ports`, unless it is absent or zero.
-pub(super) fn node_port(port: &Value) -> Option<i64> {
+fn node_port(port: &Value) -> Option<i64> {
     port.get("nodePort")?.as_i64().filter(|number| *number != 0)
 }
 
@@ -40,8 +40,40 @@ pub(crate) fn node_ports_field(service: &Value) -> String {
     node_ports(service).iter().flat_map(|port| [port.to_string(), ",".to_owned()]).collect()
 }
 
-/// Validates the node ports that a Service has chosen, and allocates a random free one to each port without one. The
-/// ports that are new since `old` are added to `locks`.
+/// Whether each port of a Service gets a node port.
+fn needs_node_ports(service: &Value) -> bool {
+    let is_declined =
+        service.at(&["spec", "allocateLoadBalancerNodePorts"]).and_then(Value::as_bool) == Some(false);
+    match service.str_at(&["spec", "type"]) {
+        "NodePort" => true,
+        "LoadBalancer" => !is_declined,
+        _ => false,
+    }
+}
+
+fn entries_mut(service: &mut Value) -> impl Iterator<Item = &mut Value> {
+    let ports = service.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
+    ports.into_iter().flatten()
+}
+
+/// Gives each port that an update leaves without a node port the one that its name had in `old`, unless another port
+/// has taken that.
+pub(super) fn keep_allocated(new: &mut Value, old: &Value) {
+    if !needs_node_ports(new) || !needs_node_ports(old) {
+        return;
+    }
+    let taken = node_ports(new);
+    for entry in entries_mut(new).filter(|entry| node_port(entry).is_none()) {
+        let has_name = |before: &&Value| before.str_at(&["name"]) == entry.str_at(&["name"]);
+        let before = old.items_at(&["spec", "ports"]).iter().find(has_name).and_then(node_port);
+        if let Some(port) = before.filter(|port| !taken.contains(port)) {
+            entry.set(&["nodePort"], port);
+        }
+    }
+}
+
+/// Validates the node ports that a Service has chosen, and allocates a random free one to each port that needs one.
+/// The ports that are new since `old` are added to `locks`.
 pub(super) async fn allocate(
     scope: &Scope<'_>,
     service: &mut Value,
@@ -60,7 +92,7 @@ pub(super) async fn allocate(
             Some(port) if !RANGE.contains(&port) => {
                 "provided port is not in the valid range. The range of valid ports is 30000-32767"
             }
-            Some(port) if try_lock(scope, service, port, locks).await? => continue,
+            Some(port) if try_lock(scope, port, locks).await? => continue,
             Some(_) => "provided port is already allocated",
         };
         let path = Path::of(&["spec", "ports"]).index(index).child("nodePort");
@@ -68,12 +100,20 @@ pub(super) async fn allocate(
         return Err(to_status("", "Service", service.name(), &[error]));
     }
 
+    if !needs_node_ports(service) {
+        return Ok(());
+    }
     for index in missing {
-        let port = lock_any(scope, service, &own, locks).await?;
+        // In a new Service, the protocols of one port share a node port.
+        let entries = service.items_at(&["spec", "ports"]);
+        let number = entries.get(index).and_then(|entry| entry.get("port"));
+        let shared = entries.iter().filter(|entry| entry.get("port") == number).find_map(node_port);
+        let port = match shared.filter(|_| old.is_none()) {
+            Some(port) => port,
+            None => lock_any(scope, &own, locks).await?,
+        };
         own.insert(port);
-        let ports =
-            service.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
-        if let Some(entry) = ports.and_then(|ports| ports.get_mut(index)) {
+        if let Some(entry) = entries_mut(service).nth(index) {
             entry.set(&["nodePort"], port);
         }
     }
@@ -81,18 +121,13 @@ pub(super) async fn allocate(
 }
 
 /// Locks a random free port that is not among `own`.
-async fn lock_any(
-    scope: &Scope<'_>,
-    service: &Value,
-    own: &BTreeSet<i64>,
-    locks: &mut Vec<Lock>,
-) -> Result<i64, Status> {
+async fn lock_any(scope: &Scope<'_>, own: &BTreeSet<i64>, locks: &mut Vec<Lock>) -> Result<i64, Status> {
     let count = RANGE.end() - RANGE.start() + 1;
     let start = i64::from(random_number(scope)?);
     let ports = (0..count).map(|offset| RANGE.start() + (start + offset) % count);
     let mut ports = ports.filter(|port| !own.contains(port));
-    while let Some(port) = InUse::first_free(scope, service, &mut ports, Allocation::Port).await? {
-        if try_lock(scope, service, port, locks).await? {
+    while let Some(port) = InUse::first_free(scope, &mut ports, Allocation::Port).await? {
+        if try_lock(scope, port, locks).await? {
             return Ok(port);
         }
     }
@@ -100,12 +135,7 @@ async fn lock_any(
 }
 
 /// Locks a port, and returns whether it is free. A dry run locks nothing.
-async fn try_lock(
-    scope: &Scope<'_>,
-    service: &Value,
-    port: i64,
-    locks: &mut Vec<Lock>,
-) -> Result<bool, Status> {
+async fn try_lock(scope: &Scope<'_>, port: i64, locks: &mut Vec<Lock>) -> Result<bool, Status> {
     if !scope.options.dry_run {
         match Lock::take(scope.server, port).await {
             Ok(lock) => locks.push(lock),
@@ -113,7 +143,7 @@ async fn try_lock(
             Err(status) => return Err(status),
         }
     }
-    Ok(InUse::first_free(scope, service, [port], Allocation::Port).await?.is_some())
+    Ok(InUse::first_free(scope, [port], Allocation::Port).await?.is_some())
 }
 
 /// The lock of one node port.

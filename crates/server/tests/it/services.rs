@@ -7,7 +7,7 @@ use coffer_crypto::Identity;
 use coffer_runtime::clock::SystemClock;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use futures::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::{Client, secured_on, server};
 
@@ -112,4 +112,86 @@ async fn creating_a_service_reads_no_other_one() {
 
     client.get(SERVICES).await;
     assert_eq!(fetched().await, 20, "the metric counts what a list reads");
+}
+
+/// Sends a Service, and returns its node ports, with 0 for none.
+async fn node_ports(client: &Client, method: &str, name: &str, spec: Value) -> Vec<i64> {
+    let url = if method == "PUT" { format!("{SERVICES}/{name}") } else { SERVICES.to_owned() };
+    let body = json!({"metadata": {"name": name}, "spec": spec}).to_string();
+    let answer = client.send(method, &url, &[("content-type", "application/json")], body.as_bytes()).await;
+    let service = answer.json();
+    let ports = service["spec"]["ports"].as_array().unwrap_or_else(|| panic!("{}", answer.text));
+    ports.iter().map(|port| port["nodePort"].as_i64().unwrap_or(0)).collect()
+}
+
+#[tokio::test]
+async fn a_chosen_node_port_is_checked_although_none_is_allocated() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let spec = |port: u16| {
+        let ports = json!([{"name": "a", "port": 80, "nodePort": port}, {"name": "b", "port": 81}]);
+        json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": ports})
+    };
+    assert_eq!(node_ports(&client, "POST", "first", spec(30_001)).await, [30_001, 0]);
+
+    for (port, cause) in [(30_001, "already allocated"), (80, "not in the valid range")] {
+        let service = json!({"metadata": {"name": "second"}, "spec": spec(port)});
+        assert!(client.post(SERVICES, &service.to_string()).await.text.contains(cause), "{port}");
+    }
+    // Without the allocation, an update that omits a port gives it up.
+    assert_eq!(node_ports(&client, "PUT", "first", spec(0)).await, [0, 0]);
+}
+
+#[tokio::test]
+async fn a_node_port_stays_with_the_name_of_its_entry() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let send = async |method, ports| {
+        node_ports(&client, method, "web", json!({"type": "NodePort", "ports": ports})).await
+    };
+    let first = send("POST", json!([{"name": "a", "port": 80}])).await;
+
+    assert_eq!(send("PUT", json!([{"name": "a", "port": 8080}])).await, first);
+
+    let ports = json!([{"name": "a", "port": 8080}, {"name": "b", "port": 81, "nodePort": first[0]}]);
+    let moved = send("PUT", ports).await;
+    assert!(moved[1] == first[0] && ![0, first[0]].contains(&moved[0]), "{moved:?}");
+}
+
+#[tokio::test]
+async fn the_protocols_of_one_port_share_a_node_port() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let spec = |port: u16| {
+        let udp = json!({"name": "udp", "port": 53, "protocol": "UDP", "nodePort": port});
+        json!({"type": "NodePort", "ports": [{"name": "tcp", "port": 53}, udp]})
+    };
+
+    assert_eq!(node_ports(&client, "POST", "chosen", spec(30_053)).await, [30_053, 30_053]);
+    let random = node_ports(&client, "POST", "random", spec(0)).await;
+    assert!(random[0] == random[1] && random[0] != 0, "{random:?}");
+}
+
+#[tokio::test]
+async fn a_repeated_create_finds_its_node_port_allocated() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let create = async || client.post(SERVICES, &node_port_service("web", 30_001)).await.code;
+
+    assert_eq!([create().await, create().await], [201, 422]);
+}
+
+#[tokio::test]
+async fn the_index_of_services_is_no_slow_watcher() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let deliveries = async |name: &str| {
+        assert_eq!(client.post(SERVICES, &node_port_service(name, 0)).await.code, 201);
+        let metrics = client.get("/metrics").await.text;
+        let series = metrics.lines().filter(|line| line.contains("events_dispatch_duration_seconds_count{"));
+        let services = series.filter(|line| line.contains("services\""));
+        services.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum::<usize>()
+    };
+
+    assert_eq!([deliveries("a").await, deliveries("b").await], [0, 0]);
 }

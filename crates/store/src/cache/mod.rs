@@ -473,6 +473,7 @@ mod tests {
             after,
             bookmarks: false,
             timeout: None,
+            is_read_on_demand: false,
         };
 
         let mut early = Watch::open(&cache, start(1)).expect("a watch");
@@ -507,6 +508,7 @@ mod tests {
             after: 1,
             bookmarks: true,
             timeout: Some(BOOKMARK_BEFORE_END + std::time::Duration::from_millis(50)),
+            is_read_on_demand: false,
         };
 
         let mut watch = Watch::open(&cache, start).expect("a watch");

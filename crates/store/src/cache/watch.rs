@@ -38,6 +38,7 @@ pub(crate) struct Start {
     pub(crate) after: Revision,
     pub(crate) bookmarks: bool,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) is_read_on_demand: bool,
 }
 
 /// A registered watch on the cache. Dropping it unregisters it.
@@ -63,6 +64,7 @@ pub(crate) struct Watch {
     batch: VecDeque<Arc<Change>>,
     /// When the changes in `batch` were taken, in monotonic time, for the metric of the dispatch delay.
     taken: Duration,
+    is_read_on_demand: bool,
     bookmarks: Option<Bookmarks>,
     /// Whether the stream is over, because it has sent an error or the cache has ended it.
     ended: bool,
@@ -128,6 +130,7 @@ impl Watch {
             sent: 0,
             batch: VecDeque::new(),
             taken: Duration::ZERO,
+            is_read_on_demand: start.is_read_on_demand,
             bookmarks: None,
             ended: false,
         };
@@ -244,7 +247,7 @@ impl Watch {
         let watchers = self.cache.watchers.lock();
         let state = self.cache.state.read();
         let Some(changes) = state.history.after(self.position, CATCH_UP_BATCH) else {
-            self.cache.objects.counts.terminated_watchers.add(1);
+            self.cache.objects.counts.terminated_watchers.add(usize::from(!self.is_read_on_demand));
             return Refill::Ended;
         };
 
@@ -335,8 +338,10 @@ impl Stream for Watch {
 
             while let Some(change) = watch.batch.pop_front() {
                 if let Some(seen) = watch.process(&change) {
-                    let took = watch.taken.saturating_sub(change.recorded);
-                    watch.cache.objects.counts.dispatch.observe_time(took);
+                    if !watch.is_read_on_demand {
+                        let took = watch.taken.saturating_sub(change.recorded);
+                        watch.cache.objects.counts.dispatch.observe_time(took);
+                    }
                     watch.sent = change.revision;
                     watch.ended = seen.is_err();
                     return Poll::Ready(Some(seen));

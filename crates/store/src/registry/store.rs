@@ -372,6 +372,7 @@ impl Store {
             after,
             bookmarks: options.bookmarks,
             timeout: options.timeout,
+            is_read_on_demand: options.is_read_on_demand,
         })
     }
 

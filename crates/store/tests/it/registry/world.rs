@@ -356,6 +356,7 @@ pub(crate) fn watch(namespace: &str, from: Option<Revision>) -> WatchOptions {
         send_initial_events: None,
         bookmarks: false,
         timeout: None,
+        is_read_on_demand: false,
         predicate: Arc::new(Select::All),
     }
 }

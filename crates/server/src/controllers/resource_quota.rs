@@ -3,7 +3,7 @@
 //! | Event | Actions |
 //! |---|---|
 //! | a quota is new, or its `spec.hard` differs from its `status.hard` | read the resources that it limits |
-//! | the first quota appears | watch every resource that can be counted |
+//! | a quota limits something that no other has | watch the resources that any quota limits |
 //! | an object is deleted from a namespace with quotas | read after 250 ms |
 //! | an object is created or changed there | read after a second, because admission has charged it already |
 //! | a read finds more usage than a quota records | write its status |
@@ -38,6 +38,8 @@ type Objects = [(GroupResource, Vec<Value>)];
 #[derive(Default)]
 pub(super) struct ResourceQuotas {
     quotas: Mirror,
+    /// The names in `spec.hard` of all quotas. Those of deleted ones stay until the watches are chosen again.
+    limits: BTreeSet<String>,
     /// The watched resources, whose objects can be counted.
     counted: Vec<GroupResource>,
     /// The namespaces whose usage is due to be counted again, each with whether that happens after the short
@@ -89,7 +91,6 @@ impl ResourceQuotas {
     /// Records a change of the ResourceQuotas, and requests a new count of usage for each one whose status may be
     /// wrong.
     fn quota_changed(&mut self, change: Change) -> Vec<Action> {
-        let had_no_quota = self.quotas.iter().next().is_none();
         let mut actions = Vec::new();
         // Apply the change to the cached quotas. `changed` is the quota that was added or modified, or `None` if all
         // were listed anew, after which every quota is counted.
@@ -104,16 +105,10 @@ impl ResourceQuotas {
         };
         self.quotas.apply(change);
 
-        // The first quota starts the watches of the resources that can be counted. None is started while there is no
-        // quota.
-        if had_no_quota && self.quotas.iter().next().is_some() {
+        let is_new = |quota: &Value| hard(quota).keys().any(|name| !self.limits.contains(name));
+        if changed.as_ref().map_or_else(|| self.quotas.iter().any(is_new), is_new) {
+            self.limits = self.quotas.iter().flat_map(|quota| hard(quota).into_keys()).collect();
             actions.push(Action::Rewatch);
-        }
-
-        // `counted` has the watched resources. If that is only the quotas themselves, counting has to wait for the next
-        // `Event::Watching`, which reports the new watches.
-        if self.counted.len() <= 1 {
-            return actions;
         }
 
         // A count begins with an action that reads the objects which a namespace's quotas limit.
@@ -218,13 +213,16 @@ impl Controller for ResourceQuotas {
         "resourcequota"
     }
 
-    /// Watches only quotas until the first one exists, and then every namespaced resource except Events.
+    /// Watches the quotas, and the namespaced resources that one of them limits. Events are never counted.
     fn watches(&self, served: &[ServedResource]) -> Vec<GroupResource> {
-        if self.quotas.iter().next().is_none() {
-            return vec![quotas()];
-        }
-        let counted = served.iter().filter(|one| one.namespaced && one.name.resource != "events");
-        counted.map(|one| one.name.clone()).collect()
+        let is_limited = |name: &&GroupResource| {
+            let counted = Counted::of(&name.group, &name.resource);
+            **name != quotas()
+                && name.resource != "events"
+                && !counted.matching(self.limits.iter()).is_empty()
+        };
+        let namespaced = served.iter().filter(|one| one.namespaced).map(|one| &one.name);
+        namespaced.filter(is_limited).cloned().chain([quotas()]).collect()
     }
 
     fn interest(&self, resource: &GroupResource) -> Interest {
@@ -278,7 +276,7 @@ impl Controller for ResourceQuotas {
 mod tests {
     use coffer_types::codec::json;
 
-    use super::super::tests::{applied, check, deleted, object, reset};
+    use super::super::tests::{applied, check, deleted, object, reset, served};
     use super::*;
 
     fn quota(text: &str) -> Value {
@@ -322,7 +320,7 @@ mod tests {
                 (Event::Watching(vec![quotas()]), vec![]),
                 (reset("resourcequotas", &[]), vec![]),
                 (Event::Resync, vec![]),
-                (applied("resourcequotas", &named("{}")), vec!["rewatch"]),
+                (applied("resourcequotas", &named("{}")), vec!["rewatch", "read a: "]),
                 (watching(), vec!["read a: pods,secrets"]),
                 (
                     read(&[("pods", vec![busy.clone(), done]), ("secrets", two.clone())]),
@@ -361,9 +359,24 @@ mod tests {
                 (deleted("resourcequotas", &named(charged)), vec![]),
                 (Event::Resync, vec![]),
                 // The earlier watches are still open, so the read follows at once.
-                (applied("resourcequotas", &named("{}")), vec!["rewatch", "read a: pods,secrets"]),
+                (applied("resourcequotas", &named("{}")), vec!["read a: pods,secrets"]),
             ],
         );
+    }
+
+    #[test]
+    fn only_what_a_quota_limits_is_watched() {
+        let served = ["configmaps", "pods", "resourcequotas", "secrets"].map(|name| served(name, "", true));
+        let mut controller = ResourceQuotas::default();
+        assert_eq!(controller.watches(&served), [quotas()]);
+
+        controller.step(applied("resourcequotas", &named("{}")));
+        assert_eq!(controller.watches(&served), ["pods", "secrets", "resourcequotas"].map(core));
+
+        let other =
+            quota(r#"{"metadata":{"namespace":"b","name":"q"},"spec":{"hard":{"count/configmaps":"1"}}}"#);
+        assert!(controller.step(applied("resourcequotas", &other)).contains(&Action::Rewatch));
+        assert!(controller.watches(&served).contains(&core("configmaps")));
     }
 
     /// As upstream: usage that cannot be counted is kept, and usage without a limit is dropped.

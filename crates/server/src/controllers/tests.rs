@@ -630,7 +630,7 @@ fn a_replacement_made_from_an_old_state_changes_nothing() {
     }
 }
 
-fn served(resource: &str, kind: &str, namespaced: bool) -> ServedResource {
+pub(super) fn served(resource: &str, kind: &str, namespaced: bool) -> ServedResource {
     ServedResource { name: core(resource), version: "v1".to_owned(), kind: kind.to_owned(), namespaced }
 }
 

@@ -336,7 +336,7 @@ impl Wire {
         let part = Part::Metadata(version.api_version());
         match self.source(stored, part) {
             Some(source) => document(&source, part, media),
-            None => partial_value(&self.read(stored)?, version, media),
+            None => partial_value(self.read(stored)?, version, media),
         }
     }
 
@@ -564,15 +564,15 @@ fn summary(body: &[u8]) -> &'static str {
 }
 
 /// Builds the PartialObjectMetadata of an object.
-pub(crate) fn partial_tree(object: &Value, version: MetaVersion) -> Value {
+pub(crate) fn partial_tree(mut object: Value, version: MetaVersion) -> Value {
     let mut partial = Value::object();
     partial.set_type(version.api_version(), "PartialObjectMetadata");
-    partial.set(&["metadata"], object.get("metadata").cloned().unwrap_or_else(Value::object));
+    partial.set(&["metadata"], object.remove(&["metadata"]).unwrap_or_else(Value::object));
     partial
 }
 
 /// Encodes a decoded object as a PartialObjectMetadata.
-pub(crate) fn partial_value(object: &Value, version: MetaVersion, media: Media) -> Result<Vec<u8>, Status> {
+pub(crate) fn partial_value(object: Value, version: MetaVersion, media: Media) -> Result<Vec<u8>, Status> {
     let partial = partial_tree(object, version);
     let kind = schema::lookup("meta.k8s.io", "v1", "PartialObjectMetadata");
     Ok(encode_as(kind, version.api_version(), &partial, media))

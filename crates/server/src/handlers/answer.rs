@@ -65,7 +65,7 @@ pub(crate) fn answer_object(
         },
         Shape::Partial(version) => match output {
             Output::Stored(stored) => resource.wire.partial(stored, version, accepted.media)?,
-            Output::Value(value) => wire::partial_value(value, version, accepted.media)?,
+            Output::Value(value) => wire::partial_value(value.clone(), version, accepted.media)?,
         },
         Shape::Table(version) => {
             let include = table::Include::parse(&call.query)?;

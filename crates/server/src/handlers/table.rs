@@ -1,6 +1,7 @@
 //! `meta.k8s.io` Table: the rows that kubectl prints.
 
 use coffer_store::registry::{Event, List, Stored};
+use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 use coffer_types::validation::field::go_quote;
@@ -11,6 +12,9 @@ use crate::negotiate::{Media, MetaVersion};
 use crate::query::Query;
 use crate::resources::Resource;
 use crate::wire;
+
+/// What follows the last row of a Table in JSON.
+const END: &[u8] = b"]}\n";
 
 /// The `includeObject` option: what each row of a Table carries besides its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -65,16 +69,27 @@ pub(super) fn of_list(
     media: Media,
     now: Timestamp,
 ) -> Result<Vec<u8>, Status> {
-    let mut rows = Vec::with_capacity(page.items.len());
-    for stored in &page.items {
-        rows.push(row(resource, resource.wire.read(stored)?, version, include, now));
-    }
     let mut meta = meta_of(&page.revision.to_string());
     meta.set_str(&["continue"], &page.continue_token);
     if let Some(remaining) = page.remaining {
         meta.set(&["remainingItemCount"], remaining);
     }
-    Ok(table(Some(columns(resource)), meta, rows, version, media))
+    let rows =
+        page.items.iter().map(|stored| Ok(row(resource, resource.wire.read(stored)?, version, include, now)));
+    if media != Media::Json {
+        let rows = rows.collect::<Result<_, Status>>()?;
+        return Ok(table(Some(columns(resource)), meta, rows, version, media));
+    }
+
+    // The rows end the document. Each is appended at once, because holding all of them decoded is slower.
+    let mut out = table(Some(columns(resource)), meta, Vec::new(), version, media);
+    out.truncate(out.len() - END.len());
+    for (index, row) in rows.enumerate() {
+        out.extend((0 < index).then_some(b','));
+        json::encode_untyped(&row?, &mut out);
+    }
+    out.extend_from_slice(END);
+    Ok(out)
 }
 
 /// Encodes a Table for the object of a watch event. Only the `first` event of a watch has the column definitions.
@@ -150,8 +165,8 @@ fn row(resource: &Resource, object: Value, version: MetaVersion, include: Includ
     let mut row = Value::object();
     row.set(&["cells"], resource.printer.cells(&object, now));
     match include {
-        Include::None => {}
-        Include::Metadata => row.set(&["object"], wire::partial_tree(&object, version)),
+        Include::None => row.set(&["object"], Value::Null),
+        Include::Metadata => row.set(&["object"], wire::partial_tree(object, version)),
         Include::Object => row.set(&["object"], coffer_types::patch::to_json_form(&object)),
     }
     row

@@ -76,7 +76,7 @@ impl Wire {
 
         let mut items = Vec::with_capacity(page.items.len());
         for stored in &page.items {
-            items.push(partial_tree(&self.read(stored)?, version));
+            items.push(partial_tree(self.read(stored)?, version));
         }
         let mut list = Value::object();
         list.set_type(version.api_version(), PARTIAL_LIST);

@@ -336,6 +336,8 @@ def redis(case: Case) -> None:
     earlier = values(case, "cache")["password"]
     case.kubectl("delete", "externalsecret/cache", "password/cache")
     until("the deletion", lambda: not values(case, "cache"))
+    # With this record, the same password would count as restored, and stay.
+    case.kubectl("delete", "secret/cache.generated")
     case.create("v1", "Secret", "cache", stringData={"password": earlier})
     apply(case, coffer(case, "setup", "secret/cache").stdout)
     take_over(case, "cache")

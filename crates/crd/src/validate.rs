@@ -96,6 +96,7 @@ fn check_keywords(
     let mut checks = BASE_CHECKS + if types.is_empty() { 0 } else { 1 + has_type };
     if let Some(rules) = &schema.rules {
         checks += check_composed(value, old, rules, path, errors);
+        check_range(value, &schema.kind, &rules.format, path, errors);
         check_scalar(value, rules, path, errors);
     }
     checks += match value {
@@ -124,8 +125,12 @@ fn type_of(value: &Value) -> &'static str {
 }
 
 fn check_type(value: &Value, types: &[&str], nullable: bool, path: &str, errors: &mut FieldErrors) {
+    /// Above this, a float no longer stands for one integer.
+    const MAX_EXACT: f64 = ((1_u64 << 53) - 1) as f64;
+
     let found = type_of(value);
-    let is_whole = matches!(value, Value::Float(number) if number.fract() == 0.0 && number.is_finite());
+    let is_whole =
+        matches!(value, Value::Float(number) if number.fract() == 0.0 && number.abs() <= MAX_EXACT);
     let fits = types.is_empty()
         || types.contains(&found)
         || (found == "integer" && types.contains(&"number"))
@@ -134,6 +139,24 @@ fn check_type(value: &Value, types: &[&str], nullable: bool, path: &str, errors:
     if !fits {
         let detail = format!("{path} in body must be of type {}: {}", types.join(","), go_quote(found));
         errors.push(FieldError::type_invalid(&field(path), found, detail));
+    }
+}
+
+/// Rejects a number that a client could not decode into the type that `format` names.
+fn check_range(value: &Value, kind: &str, format: &str, path: &str, errors: &mut FieldErrors) {
+    let number = match value {
+        Value::Int(number) => *number as f64,
+        Value::Float(number) => *number,
+        _ => return,
+    };
+    let fits = match (kind, format) {
+        ("integer", "int32") => (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number),
+        ("number", "float") => (number as f32).is_finite(),
+        _ => true,
+    };
+    if !fits {
+        let detail = format!("Checked value must be of type {kind} with format {format} in {path}");
+        errors.push(FieldError::invalid(&Path::new(NO_FIELD), "", detail));
     }
 }
 

@@ -42,6 +42,29 @@ fn types() {
 }
 
 #[test]
+fn a_number_must_fit_its_format() {
+    let beyond = |kind: &str, format: &str| {
+        format!("<nil>: Invalid value: \"\": Checked value must be of type {kind} with format {format} in x")
+    };
+    let int32 = r#"{"type":"integer","format":"int32"}"#;
+    for value in ["2147483647", "-2147483648", "2.0"] {
+        check(int32, value, &[]);
+    }
+    for value in ["2147483648", "-2147483649", "3e9"] {
+        check(int32, value, &[&beyond("integer", "int32")]);
+    }
+    check(r#"{"type":"number","format":"float"}"#, "1e38", &[]);
+    check(r#"{"type":"number","format":"float"}"#, "1e39", &[&beyond("number", "float")]);
+    check(r#"{"type":"number","format":"int32"}"#, "1e39", &[]);
+
+    check(r#"{"type":"integer"}"#, "9223372036854775807", &[]);
+    for value in ["9223372036854775808", "1e20", "-1e17"] {
+        let error = "x: Invalid value: \"number\": x in body must be of type integer: \"number\"";
+        check(r#"{"type":"integer"}"#, value, &[error]);
+    }
+}
+
+#[test]
 fn int_or_string() {
     let rules = r#"{"x-kubernetes-int-or-string":true,"anyOf":[{"type":"integer"},{"type":"string"}]}"#;
     check(rules, "1", &[]);

@@ -8,6 +8,7 @@
 //! | an object is created or changed there | read after a second, because admission has charged it already |
 //! | a read finds more usage than a quota records | write its status |
 //! | a read finds less usage | read again after 250 ms, and write the status if the result is the same |
+//! | a limited resource is no longer served | read for all quotas, and count none of its objects |
 //! | a resync | read for all quotas |
 //!
 //! The sums are those of upstream's quota controller. The second read is Coffer's addition: admission charges an
@@ -42,6 +43,8 @@ pub(super) struct ResourceQuotas {
     limits: BTreeSet<String>,
     /// The watched resources, whose objects can be counted.
     counted: Vec<GroupResource>,
+    /// The limited resources that were watched and are no longer served, so that they have no objects.
+    gone: BTreeSet<GroupResource>,
     /// The namespaces whose usage is due to be counted again, each with whether that happens after the short
     /// [`DELETION_DELAY`].
     pending: BTreeMap<String, bool>,
@@ -165,6 +168,10 @@ fn key(quota: &Value) -> (String, String) {
     (quota.namespace().to_owned(), quota.name().to_owned())
 }
 
+fn is_limited(resource: &GroupResource, limits: &BTreeSet<String>) -> bool {
+    !Counted::of(&resource.group, &resource.resource).matching(limits.iter()).is_empty()
+}
+
 fn hard(quota: &Value) -> Amounts {
     amounts(quota, &["spec", "hard"])
 }
@@ -215,14 +222,11 @@ impl Controller for ResourceQuotas {
 
     /// Watches the quotas, and the namespaced resources that one of them limits. Events are never counted.
     fn watches(&self, served: &[ServedResource]) -> Vec<GroupResource> {
-        let is_limited = |name: &&GroupResource| {
-            let counted = Counted::of(&name.group, &name.resource);
-            **name != quotas()
-                && name.resource != "events"
-                && !counted.matching(self.limits.iter()).is_empty()
+        let is_counted = |name: &&GroupResource| {
+            **name != quotas() && name.resource != "events" && is_limited(name, &self.limits)
         };
         let namespaced = served.iter().filter(|one| one.namespaced).map(|one| &one.name);
-        namespaced.filter(is_limited).cloned().chain([quotas()]).collect()
+        namespaced.filter(is_counted).cloned().chain([quotas()]).collect()
     }
 
     fn interest(&self, resource: &GroupResource) -> Interest {
@@ -251,11 +255,15 @@ impl Controller for ResourceQuotas {
                 actions
             }
             Event::Watching(watched) => {
-                self.counted = watched;
+                self.gone.extend(std::mem::replace(&mut self.counted, watched));
+                self.gone.retain(|one| !self.counted.contains(one) && is_limited(one, &self.limits));
                 self.read_all()
             }
             Event::Due(key) => queue(self.pending.remove(&key.name).map(|_| key)),
-            Event::Read { namespace, objects, now } => self.was_read(&namespace, &objects, now),
+            Event::Read { namespace, mut objects, now } => {
+                objects.extend(self.gone.iter().map(|resource| (resource.clone(), Vec::new())));
+                self.was_read(&namespace, &objects, now)
+            }
             Event::Resync => self.read_all(),
             Event::Emptied { .. } | Event::OwnersChecked { .. } | Event::Silent { .. } => Vec::new(),
         }
@@ -360,6 +368,25 @@ mod tests {
                 (Event::Resync, vec![]),
                 // The earlier watches are still open, so the read follows at once.
                 (applied("resourcequotas", &named("{}")), vec!["read a: pods,secrets"]),
+            ],
+        );
+    }
+
+    #[test]
+    fn the_objects_of_a_resource_that_is_gone_are_not_charged() {
+        let used =
+            r#"{"hard":{"cpu":"1","pods":"2","secrets":"5"},"used":{"cpu":"0","pods":"0","secrets":"1"}}"#;
+        let emptied = "resourcequotas a/q: status hard:cpu=1,pods=2,secrets=5 used:cpu=0,pods=0,secrets=0";
+        check(
+            &mut ResourceQuotas::default(),
+            vec![
+                (watching(), vec![]),
+                (applied("resourcequotas", &named(used)), vec!["rewatch"]),
+                (Event::Watching(vec![core("pods"), quotas()]), vec!["read a: pods"]),
+                (read(&[("pods", vec![])]), vec!["later 0"]),
+                (read(&[("pods", vec![])]), vec![emptied]),
+                (watching(), vec!["read a: pods,secrets"]),
+                (read(&[("pods", vec![]), ("secrets", vec![object("a/s", &[])])]), vec![]),
             ],
         );
     }

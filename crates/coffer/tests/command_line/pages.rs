@@ -171,7 +171,8 @@ fn the_table_of_names_has_exactly_those_of_the_source() {
     let roots = entries(&path("crates")).into_iter().map(|it| it.join("src")).chain([path("deploy/charts")]);
     let files = roots.filter(|it| it.is_dir()).flat_map(files_below);
     let outside_table = files.filter(|file| !file.starts_with(path("crates/model/src/annotations/names")));
-    let source = Vec::from_iter(outside_table.flat_map(names));
+    // Tests misspell names on purpose.
+    let source = Vec::from_iter(outside_table.filter(|file| !file.ends_with("tests.rs")).flat_map(names));
 
     let used = BTreeSet::from_iter(source.iter().map(|name| {
         let is_prefix = |it: &&str| it.ends_with('-') && name.starts_with(*it);

@@ -1,6 +1,6 @@
 # The image that `cargo xtask dist` writes, for those who build with a container engine:
 #   docker build --tag coffer:0.1.2 .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo xtask dist --image-root /image

@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 150
     container:
       # peers/install.py unpacks packages of Debian 12.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests mount file systems and keep volumes in /dev/shm. Without an init, a killed process stays a zombie.
       options: --privileged --shm-size=1g --init
     env:

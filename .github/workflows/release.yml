@@ -11,7 +11,7 @@ permissions:
 concurrency: release-${{ github.ref }}
 
 env:
-  RUST: "1.95"
+  RUST: "1.100"
   REPOSITORY: ghcr.io/${{ github.repository }}
 
 jobs:
@@ -130,7 +130,7 @@ jobs:
     if: ${{ !cancelled() && needs.linux.result == 'success' }}
     runs-on: ubuntu-24.04
     # The image gets this system's libraries.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v7
         with:

@@ -15,7 +15,7 @@ permissions:
 concurrency: site-${{ github.ref }}
 
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   build:

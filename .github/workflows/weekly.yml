@@ -13,7 +13,7 @@ jobs:
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       COFFER_PEERS: /var/cache/coffer-peers
     steps:
@@ -28,7 +28,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --shm-size=1g --init
     steps:
       - uses: actions/checkout@v7
@@ -84,7 +84,7 @@ jobs:
           - witnesses
     container:
       # The same container as in ci.yml, whose cache of the peers this job reads.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --shm-size=1g --init
       # containerd keeps its overlays in the temporary folder, so that folder cannot be on the container's own overlay.
       volumes:

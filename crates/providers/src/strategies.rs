@@ -124,7 +124,7 @@ fn base64_decode(engine: &GeneralPurpose, value: &SecretBytes) -> Result<SecretB
     engine.decode(kept.expose()).map(SecretBytes::new).map_err(|error| {
         let offset = match error {
             base64::DecodeError::InvalidByte(offset, _)
-            | base64::DecodeError::InvalidLastSymbol(offset, _) => offset,
+            | base64::DecodeError::InvalidLastSymbol { offset, .. } => offset,
             base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => kept.len() / 4 * 4,
         };
         // The offset has to count the line breaks that were skipped.

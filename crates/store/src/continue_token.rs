@@ -94,7 +94,8 @@ impl ContinueToken {
 /// Formats a base64 error as Go does, if the error has an offset.
 fn base64_error(error: &base64::DecodeError) -> String {
     match error {
-        base64::DecodeError::InvalidByte(offset, _) | base64::DecodeError::InvalidLastSymbol(offset, _) => {
+        base64::DecodeError::InvalidByte(offset, _)
+        | base64::DecodeError::InvalidLastSymbol { offset, .. } => {
             format!("illegal base64 data at input byte {offset}")
         }
         // Go reports the offset of the incomplete group.

@@ -1,6 +1,6 @@
 module coffer.dev/peers/beyondtrust-sdk
 
-go 1.26.2
+go 1.27.0
 
 require (
 	github.com/BeyondTrust/go-client-library-passwordsafe v1.3.0

@@ -1,6 +1,6 @@
 module coffer.dev/peers/compose-dotenv
 
-go 1.26.0
+go 1.27.0
 
 require github.com/compose-spec/compose-go/v2 v2.16.2
 

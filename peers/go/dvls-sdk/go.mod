@@ -1,5 +1,5 @@
 module coffer.dev/peers/dvls-sdk
 
-go 1.26.0
+go 1.27.0
 
 require github.com/Devolutions/go-dvls v0.19.1

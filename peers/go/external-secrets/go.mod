@@ -1,6 +1,6 @@
 module coffer.dev/peers/external-secrets
 
-go 1.26
+go 1.27.0
 
 require (
 	al.essio.dev/pkg/shellescape v1.6.0 // indirect

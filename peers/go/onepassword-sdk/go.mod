@@ -1,6 +1,6 @@
 module coffer.dev/peers/onepassword-sdk
 
-go 1.26.0
+go 1.27.0
 
 require github.com/1password/onepassword-sdk-go v0.4.1
 

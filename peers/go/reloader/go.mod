@@ -1,6 +1,6 @@
 module coffer.dev/peers/reloader
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/argoproj/argo-rollouts v1.9.0 // indirect

@@ -277,7 +277,8 @@ fn read_audit_annotations(response: &Value) -> Result<Value, String> {
 fn read_patch(response: &Value) -> Result<Vec<u8>, String> {
     let encoded = read_string(response, "patch", "[]uint8")?.unwrap_or_default();
     STANDARD.decode(encoded).map_err(|error| match error {
-        base64::DecodeError::InvalidByte(offset, _) | base64::DecodeError::InvalidLastSymbol(offset, _) => {
+        base64::DecodeError::InvalidByte(offset, _)
+        | base64::DecodeError::InvalidLastSymbol { offset, .. } => {
             format!("illegal base64 data at input byte {offset}")
         }
         _ => "illegal base64 data".to_owned(),

@@ -60,20 +60,20 @@ impl Index {
             };
 
             match &event {
-                Event::MappingStart(..) if first_document_ended => {
+                Event::MappingStart { .. } if first_document_ended => {
                     index.second_document = Some(at);
                     break;
                 }
                 _ if first_document_ended => {}
-                Event::Scalar(value, ..) => _ = index.enter(open.last_mut(), value, at),
-                Event::Alias(_) => _ = index.enter(open.last_mut(), "*", at),
-                Event::MappingStart(..) | Event::SequenceStart(..) => {
+                Event::Scalar { value, .. } => _ = index.enter(open.last_mut(), value, at),
+                Event::Alias { .. } => _ = index.enter(open.last_mut(), "*", at),
+                Event::MappingStart { .. } | Event::SequenceStart { .. } => {
                     let path = index.enter(open.last_mut(), "?", at);
-                    let is_mapping = matches!(event, Event::MappingStart(..));
+                    let is_mapping = matches!(event, Event::MappingStart { .. });
                     open.push(Collection { path, is_mapping, children: 0, child: String::new() });
                 }
-                Event::MappingEnd | Event::SequenceEnd => _ = open.pop(),
-                Event::DocumentEnd => first_document_ended = true,
+                Event::MappingEnd { .. } | Event::SequenceEnd { .. } => _ = open.pop(),
+                Event::DocumentEnd { .. } => first_document_ended = true,
                 _ => {}
             }
         }

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::disk::Disk;
 
@@ -84,26 +84,26 @@ impl Journal {
 pub(crate) struct JournaledBackend(pub(crate) Arc<Journal>);
 
 impl StorageBackend for JournaledBackend {
-    fn len(&self) -> io::Result<u64> {
-        self.0.disk.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.disk.len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.disk.read(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.disk.read(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.disk.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.disk.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.disk.sync()?;
         let mut head = self.0.head.lock();
         head.synced = head.written.clone();
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if let Ok(from) = usize::try_from(offset)
             && from < HEAD
         {
@@ -115,7 +115,7 @@ impl StorageBackend for JournaledBackend {
             }
             head.written[from..to].copy_from_slice(&data[..to - from]);
         }
-        self.0.disk.write(offset, data)
+        Ok(self.0.disk.write(offset, data)?)
     }
 }
 
@@ -199,14 +199,14 @@ impl Changes {
 }
 
 impl StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.changes.lock().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let changes = self.changes.lock();
         if changes.len < offset.saturating_add(out.len() as u64) {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(BackendError::Io(io::ErrorKind::UnexpectedEof.into()));
         }
         for Chunk { page, in_page, in_buffer } in Changes::chunks(offset, out.len()) {
             let bytes = changes.page(&*self.disk, page)?;
@@ -215,7 +215,7 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut changes = self.changes.lock();
         if len < changes.len {
             changes.disk_len = changes.disk_len.min(len);
@@ -231,11 +231,11 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.changes.lock().write(&*self.disk, offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.changes.lock().write(&*self.disk, offset, data)?)
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
-use redb::{Database, ReadTransaction, ReadableTable};
+use redb::{CompactionMode, Database, ReadTransaction, ReadableTable};
 use serde::{Deserialize, Serialize};
 
 use super::index::RowKey;
@@ -106,6 +106,6 @@ fn copy(old: ReadTransaction, new: &mut Database, dead: &HashSet<RowKey>) -> Res
 
     write.commit()?;
     // redb grows a file in large steps, so the new one has unused space to release.
-    new.compact()?;
+    new.compact(CompactionMode::Balanced)?;
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use redb::Database;
+use redb::{CompactionMode, Database};
 
 use super::Command;
 use super::backend::JournaledBackend;
@@ -86,7 +86,7 @@ impl Writer {
         self.reserve.make_room();
         let mut slot = self.shared.database.write();
         let Some(database) = slot.as_mut() else { return };
-        let result = database.compact();
+        let result = database.compact(CompactionMode::Balanced);
         drop(slot);
         match result {
             Ok(_) => self.reserve.note_smaller(),

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use coffer_types::SecretBytes;
-use granit_parser::{Event, Parser, ScalarStyle};
+use granit_parser::{Event, Parser};
 
 /// Returns `document` with every float replaced by a quoted string, or `None` if it has no floats.
 pub(super) fn quoted(document: &[u8]) -> Option<SecretBytes> {
@@ -14,10 +14,10 @@ pub(super) fn quoted(document: &[u8]) -> Option<SecretBytes> {
     let source = source.strip_prefix('\u{feff}').unwrap_or(source);
     let mut edits: Vec<(Range<usize>, String)> = Vec::new();
     for (event, span) in Parser::new_from_str(source).map_while(Result::ok) {
-        let Event::Scalar(value, style, _, tag) = event else { continue };
+        let Event::Scalar { value, style, tag, .. } = event else { continue };
         let tagged = tag.as_deref().map(|tag| format!("{}{}", tag.handle(), tag.suffix()));
         let number = match tagged.as_deref() {
-            None if style == ScalarStyle::Plain && !is_integer(&value) => float(&value),
+            None if style.is_plain() && !is_integer(&value) => float(&value),
             Some("tag:yaml.org,2002:float") => float(&value),
             _ => None,
         };

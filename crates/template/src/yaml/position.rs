@@ -105,15 +105,15 @@ fn walk(stream: &str, visit: &mut dyn FnMut(usize, &[String], Marker)) -> Result
         // For an event that starts a node, `key` is its text, in case it is a map's key, and `opens` is what it expects
         // first if it is a collection.
         let (key, opens) = match event {
-            Event::Scalar(text, ..) => (text.into_owned(), None),
-            Event::Alias(_) => (String::new(), None),
-            Event::MappingStart(..) => (String::new(), Some(Next::Key)),
-            Event::SequenceStart(..) => (String::new(), Some(Next::Item(0))),
-            Event::MappingEnd | Event::SequenceEnd => {
+            Event::Scalar { value: text, .. } => (text.into_owned(), None),
+            Event::Alias { .. } => (String::new(), None),
+            Event::MappingStart { .. } => (String::new(), Some(Next::Key)),
+            Event::SequenceStart { .. } => (String::new(), Some(Next::Item(0))),
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
                 open.pop();
                 continue;
             }
-            Event::DocumentEnd => {
+            Event::DocumentEnd { .. } => {
                 document += 1;
                 continue;
             }

@@ -1,6 +1,6 @@
 module coffer.dev/peers/etcd-server-3.6
 
-go 1.26.0
+go 1.27.0
 
 tool go.etcd.io/etcd/server/v3
 

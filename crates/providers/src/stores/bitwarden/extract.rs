@@ -36,7 +36,8 @@ fn parse(text: &str) -> Option<Value> {
     let mut rest = text.chars();
     let mut copied = 0;
     for event in Parser::new_from_str(text) {
-        if let (Event::Scalar(word, ScalarStyle::Plain, _, None), span) = event.ok()?
+        if let (Event::Scalar { value: word, style: ScalarStyle::Plain { .. }, tag: None, .. }, span) =
+            event.ok()?
             && OLD_BOOLEANS.iter().any(|old| old.eq_ignore_ascii_case(&word))
         {
             tagged.extend(rest.by_ref().take(span.start.index().checked_sub(copied)?));

@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use granit_parser::{Event, Parser, ScalarStyle};
+use granit_parser::{Event, Parser};
 
 use crate::contract::{Result, config};
 use crate::sjson::Slot;
@@ -93,16 +93,18 @@ fn parse(definition: &str) -> Option<Node> {
     let mut open = vec![Vec::new()];
     for event in Parser::new_from_str(definition) {
         let node = match event.ok()?.0 {
-            Event::Scalar(text, style, _, None) => {
-                let plain = style == ScalarStyle::Plain && !text.contains('\n');
+            Event::Scalar { value: text, style, tag: None, .. } => {
+                let plain = style.is_plain() && !text.contains('\n');
                 Node::Scalar { text: text.into_owned(), plain }
             }
-            Event::SequenceStart(_, _, None) | Event::MappingStart(_, _, None) if open.len() <= MAX_DEPTH => {
+            Event::SequenceStart { tag: None, .. } | Event::MappingStart { tag: None, .. }
+                if open.len() <= MAX_DEPTH =>
+            {
                 open.push(Vec::new());
                 continue;
             }
-            Event::SequenceEnd => Node::List(open.pop()?),
-            Event::MappingEnd => {
+            Event::SequenceEnd { .. } => Node::List(open.pop()?),
+            Event::MappingEnd { .. } => {
                 let mut children = open.pop()?.into_iter();
                 let mut members = Vec::new();
                 while let Some(name) = children.next() {
@@ -111,8 +113,8 @@ fn parse(definition: &str) -> Option<Node> {
                 }
                 Node::Map(members)
             }
-            Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) => return None,
-            Event::Alias(_) | Event::UnresolvedAlias(_) => return None,
+            Event::Scalar { .. } | Event::SequenceStart { .. } | Event::MappingStart { .. } => return None,
+            Event::Alias { .. } | Event::UnresolvedAlias { .. } => return None,
             _ => continue,
         };
         open.last_mut()?.push(node);

@@ -77,31 +77,31 @@ impl<'a> Stream<'a> {
 
             let line = span.start.line();
             match event {
-                Event::DocumentStart(..) => {
+                Event::DocumentStart { .. } => {
                     self.anchors.clear();
                     self.anchor_cost = 0;
                     builder.root = Some(CompleteNode::leaf(Node::Null));
                 }
-                Event::DocumentEnd => {
+                Event::DocumentEnd { .. } => {
                     let root = builder.root.map_or(Node::Null, |root| root.node);
                     return Ok(Some((root, builder.duplicates)));
                 }
-                Event::StreamEnd => return Ok(None),
-                Event::Scalar(value, style, anchor, tag) => {
+                Event::StreamEnd { .. } => return Ok(None),
+                Event::Scalar { value, style, anchor_id: anchor, tag, .. } => {
                     let scalar = scalar(value, style, tag.as_deref())?;
                     let is_merge_key = scalar.is_merge_key;
                     let finished = CompleteNode::leaf(scalar.node);
                     self.store_anchor(anchor, &finished)?;
                     builder.attach(finished, is_merge_key, line)?;
                 }
-                Event::SequenceStart(_, anchor, _) => {
+                Event::SequenceStart { anchor_id: anchor, .. } => {
                     builder.open(Collection::Sequence(Vec::new()), anchor, line)?
                 }
-                Event::MappingStart(_, anchor, _) => {
+                Event::MappingStart { anchor_id: anchor, .. } => {
                     let mapping = Collection::Mapping { entries: BTreeMap::new(), key: None };
                     builder.open(mapping, anchor, line)?;
                 }
-                Event::SequenceEnd | Event::MappingEnd => {
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                     if let Some((finished, anchor, line)) = builder.close() {
                         self.store_anchor(anchor, &finished)?;
                         builder.attach(finished, false, line)?;
@@ -109,7 +109,7 @@ impl<'a> Stream<'a> {
                 }
                 // An alias copies its anchored node. The total size is limited, because nested aliases grow
                 // exponentially.
-                Event::Alias(anchor) => {
+                Event::Alias { anchor_id: anchor, .. } => {
                     let anchored = self.anchors.get(&anchor).cloned();
                     let anchored =
                         anchored.ok_or_else(|| DecodeError::new("yaml: anchor value contains itself"))?;
@@ -305,7 +305,7 @@ struct Resolved<'a> {
 const CORE: &str = "tag:yaml.org,2002:";
 
 fn scalar<'a>(value: Cow<'a, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<Resolved<'a>> {
-    let plain = style == ScalarStyle::Plain;
+    let plain = style.is_plain();
     let tag = tag.map(|tag| format!("{}{}", tag.handle(), tag.suffix()));
     let short = tag.as_deref().map(|tag| tag.strip_prefix(CORE).unwrap_or(tag));
     let is_merge_key = (plain && tag.is_none() && value == "<<") || short == Some("merge");

@@ -33,7 +33,11 @@ jobs:
           persist-credentials: false
       # Git rejects a checkout that belongs to another user, here the runner's.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 python3-venv zstd
+      - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 zstd
+      # Debian's Python is older than the one in .python-version.
+      - uses: astral-sh/setup-uv@v7
+        with:
+          activate-environment: true
       - run: rustup component add clippy rustfmt
       # Some peers are unpacked with only the libraries that the system lacks, so the key includes this file.
       - uses: actions/cache@v5

@@ -30,6 +30,9 @@ jobs:
           path: ~/.cache/coffer-peers
           key: site-${{ hashFiles('peers/install.py') }}
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: astral-sh/setup-uv@v7
+        with:
+          activate-environment: true
       - run: cargo xtask site
       - uses: actions/upload-pages-artifact@v3
         with:

@@ -20,7 +20,10 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
+      # Debian's Python is older than the one in .python-version.
+      - uses: astral-sh/setup-uv@v7
+        with:
+          activate-environment: true
       - run: python3 peers/install.py cargo-deny && "$COFFER_PEERS/bin/cargo-deny" --locked check advisories
 
   # CI builds with all features. The README's commands use the default ones.
@@ -99,9 +102,18 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 iptables python3-venv zstd
+      - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 iptables zstd
+      # Debian's Python is older than the one in .python-version.
+      - uses: astral-sh/setup-uv@v7
+        with:
+          activate-environment: true
       - if: matrix.suite == 'clients'
-        run: apt-get install --yes --no-install-recommends default-jdk-headless maven
+        run: apt-get install --yes --no-install-recommends maven
+      - if: matrix.suite == 'clients'
+        uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
       - if: matrix.suite == 'packages'
         run: |
           apt-get install --yes --no-install-recommends gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user gcc-mingw-w64-x86-64 nasm
@@ -110,11 +122,6 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # Reloader needs a newer Go than peers/install.py installs.
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: peers/go/reloader/go.mod
-          cache: false
       - uses: actions/cache/restore@v5
         with:
           path: ${{ env.COFFER_PEERS }}

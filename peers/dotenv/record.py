@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Records what Node.js, python-dotenv and Docker Compose read from written and random .env files.
 
-    peers/install.py node-24 python-dotenv compose-dotenv
+    peers/install.py node-26 python-dotenv compose-dotenv
     peers/dotenv/record.py PEERS/bin crates/dotenv/tests/readers.json.gz
 
 COFFER_SEED selects other random files.
@@ -97,10 +97,10 @@ def main(peers: Path, recording: Path) -> None:
             file.write_bytes(text.encode())
 
         node: list[Values] = [
-            json.loads(output(peers / "node-24", f"--env-file={file}", "--eval", NODE_PRINTS))
+            json.loads(output(peers / "node-26", f"--env-file={file}", "--eval", NODE_PRINTS))
             for file in files[: len(written)]
         ]
-        node += json.loads(output(peers / "node-24", "--eval", NODE_LOADS, *files[len(written) :]))
+        node += json.loads(output(peers / "node-26", "--eval", NODE_LOADS, *files[len(written) :]))
         python: list[Values] = json.loads(output(peers / "python-dotenv", "-c", PYTHON_LOADS, *files))
         compose: list[Values] = json.loads(output(peers / "compose-dotenv", *files))
 

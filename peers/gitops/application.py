@@ -37,7 +37,7 @@ class Observation:
     unsettled: list[str] = field(default_factory=list)
     """What is not yet as the commit asks."""
 
-    def since(self, earlier: "Observation") -> Outcome:
+    def since(self, earlier: Observation) -> Outcome:
         new = {name for name in VALUES if self.values(name) - earlier.values(name)}
         return Outcome(
             rollouts=self.rollouts - earlier.rollouts,

@@ -125,7 +125,7 @@ class Cluster:
             time.sleep(1)
         sys.exit(f"{name} in {self.namespace} lacks {text}: {found}")
 
-    def within(self, namespace: str) -> "Cluster":
+    def within(self, namespace: str) -> Cluster:
         other = copy.copy(self)
         other.namespace = namespace
         return other

@@ -164,7 +164,7 @@ class Site(ExitStack):
         self.starts += 1
         printed(start(self.operator, log, *command, **VARIABLES), log, "until Ctrl-C", self.starts)
 
-    def tenant(self, name: str) -> "Client":
+    def tenant(self, name: str) -> Client:
         """A new namespace, as a user who has the role `edit` there."""
         self.admin.create("Namespace", name)
         roles.run("kubectl", "create", "rolebinding", "tenant", "-n", name, "--clusterrole=edit", "--user=tenant")

@@ -44,7 +44,7 @@ def check(pid: int) -> None:
     assert interfaces == ["lo"], interfaces
 
 
-def enter() -> "Forwarder":
+def enter() -> Forwarder:
     api = urlsplit(roles.run("kubectl", "config", "view", "--minify", "-o=jsonpath={.clusters[0].cluster.server}"))
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")

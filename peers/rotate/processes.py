@@ -7,13 +7,11 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeVar
 
 TIMEOUT = 400
-T = TypeVar("T")
 
 
-def until(what: str, probe: Callable[[], T | None]) -> T:
+def until[T](what: str, probe: Callable[[], T | None]) -> T:
     deadline = time.monotonic() + TIMEOUT
     while not (result := probe()):
         assert time.monotonic() < deadline, f"timed out waiting for {what}"

@@ -20,7 +20,7 @@ const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance s
 pub(crate) enum Task {
     /// Run every test that needs no peer, on the build of `cargo quick`
     Test {
-        /// Also install the peers, and run their tests and all linters. Needs Python 3, apt and root
+        /// Also install the peers, and run their tests and all linters. Needs Python 3.15, apt and root
         #[arg(long)]
         peers: bool,
         /// Run only tests: all, or those whose CRATE/TARGET::NAME contains a filter

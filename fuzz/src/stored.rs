@@ -147,7 +147,7 @@ const SUMMED: usize = 56;
 pub(crate) fn snapshot(data: &[u8]) {
     read_snapshot(data);
     let mut sealed = data[..data.len() - data.len() % PAGE].to_vec();
-    for meta in sealed.chunks_exact_mut(PAGE).take(2) {
+    for meta in sealed.as_chunks_mut::<PAGE>().0.iter_mut().take(2) {
         let (summed, rest) = meta[PAGE_HEAD..].split_at_mut(SUMMED);
         // FNV-1a, as bbolt writes it.
         let sum = summed.iter().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {

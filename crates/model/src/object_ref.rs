@@ -30,7 +30,7 @@ impl fmt::Display for ObjectRef {
 
 impl Ord for ObjectRef {
     fn cmp(&self, other: &Self) -> Ordering {
-        let [ours, theirs] = [self, other].map(|it| it.kind.bytes().chain([b'/']));
+        let [ours, theirs] = [self, other].map(|it| it.kind.bytes().chain(*b"/"));
         ours.cmp(theirs).then_with(|| (&self.name, &self.namespace).cmp(&(&other.name, &other.namespace)))
     }
 }

@@ -144,7 +144,7 @@ impl Proposal {
         let mut annotation = None;
         let (generator, admin_secret) = if method == Method::ServerReadsSecret {
             // A login check uses only the keys that the ExternalSecret writes.
-            let user_key = Some(NAME_KEY).filter(|_| !login.user.is_empty());
+            let user_key = (!login.user.is_empty()).then_some(NAME_KEY);
             templates.by_key.extend(user_key.map(|key| (key.to_owned(), literal(&login.user))));
             annotation =
                 Some((CHECK, generator::check_after_delivery(application, &login, &plain_key?, user_key)));

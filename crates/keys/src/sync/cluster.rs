@@ -233,7 +233,7 @@ impl Standby<'_> {
     /// Keeps the Active informed of the Standby's keys and problems, through a ConfigMap on the Active. Without the
     /// Active's API server, it only waits forever.
     async fn keep_report(&self) -> Infallible {
-        let Some(active) = &self.active else { return std::future::pending().await };
+        let Some(active) = &self.active else { std::future::pending::<!>().await };
         let findings = StandbyFindings::default();
         let send = async {
             let mut sent = None;

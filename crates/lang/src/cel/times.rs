@@ -223,9 +223,8 @@ impl Reader<'_> {
         if matches!(self.0, [b'.' | b',', digit, ..] if digit.is_ascii_digit()) {
             self.0 = &self.0[1..];
             let length = self.0.iter().take_while(|byte| byte.is_ascii_digit()).count();
-            for position in 0..9 {
-                let digit = if position < length { self.0[position] - b'0' } else { 0 };
-                nanoseconds = nanoseconds * 10 + u32::from(digit);
+            for digit in self.0[..length].iter().chain(std::iter::repeat(&b'0')).take(9) {
+                nanoseconds = nanoseconds * 10 + u32::from(digit - b'0');
             }
             self.0 = &self.0[length..];
         }

@@ -218,7 +218,7 @@ impl<'a> Parser<'a> {
         for (part, text) in
             [(Part::Host, host), (Part::Port, port), (Part::Database, database), (Part::User, user)]
         {
-            self.push("", Some(part).filter(|_| text != "*"), text, Escaping::Backslash);
+            self.push("", (text != "*").then_some(part), text, Escaping::Backslash);
         }
         self.push("", Some(Part::Password), password, Escaping::Backslash);
         Some(())

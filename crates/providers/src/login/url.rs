@@ -34,7 +34,7 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
 
     let (username, password) = user.split_once(':').unwrap_or((user, ""));
     let credential =
-        Some(Credential::new(decode(username)?, decode(password)?.into())).filter(|_| !user.is_empty());
+        (!user.is_empty()).then_some(Credential::new(decode(username)?, decode(password)?.into()));
 
     let engine = match protocol {
         Protocol::Postgresql => Engine::Postgresql,

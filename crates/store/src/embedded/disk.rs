@@ -55,11 +55,11 @@ impl FileDisk {
         let mut at = from;
 
         while at < to {
-            for word in block.chunks_exact_mut(8) {
+            for word in block.as_chunks_mut().0 {
                 noise ^= noise << 13;
                 noise ^= noise >> 7;
                 noise ^= noise << 17;
-                word.copy_from_slice(&noise.to_ne_bytes());
+                *word = noise.to_ne_bytes();
             }
             let len = usize::try_from(to - at).unwrap_or(block.len()).min(block.len());
             self.0.write_all_at(&block[..len], at)?;

@@ -192,7 +192,7 @@ pub(super) fn open_verified(
     cache_bytes: usize,
     path: &Path,
 ) -> Result<(Database, Loaded), OpenError> {
-    if backend.len().map_err(|source| OpenError::io(path, source))? == 0 {
+    if backend.len().map_err(|source| OpenError::io(path, source.into()))? == 0 {
         return Err(corrupt(path, "it is empty"));
     }
     let mut database = build(backend, cache_bytes).map_err(|error| open_error(path, error.into()))?;

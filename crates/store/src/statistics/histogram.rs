@@ -37,7 +37,7 @@ impl Histogram {
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         let add = |bits| Some((f64::from_bits(bits) + value).to_bits());
         // The update fails only if the closure returns `None`, which it never does.
-        let _always = self.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let _always = self.sum.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
     pub(crate) fn observe_time(&self, took: Duration) {

@@ -134,7 +134,7 @@ fn words<'a>(context: &'a Context<'a>, values: &[Value<'a>], decorate: fn(&[u8])
         context.fits(out.len() + 4 * word.len())?;
         match index {
             0 => out = decorate(word),
-            _ => out.extend([b' '].into_iter().chain(decorate(word))),
+            _ => out.extend(std::iter::once(b' ').chain(decorate(word))),
         }
     }
     context.string(out)

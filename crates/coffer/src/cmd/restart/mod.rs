@@ -41,8 +41,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     let client = &server.client;
     let options = trace::options(global, &flags.consumers);
     let inputs = Course::start(client, client.default_namespace(), &targets).await.map(|it| it.inputs());
-    request.inputs =
-        Some(inputs.map_err(|error| trace::failed(&server, &error))?).filter(|_| !targets.is_empty());
+    request.inputs = (!targets.is_empty()).then_some(inputs.map_err(|error| trace::failed(&server, &error))?);
     request.external_secrets =
         targets.iter().filter_map(Target::external_secret).map(str::to_owned).collect();
     request.namespace = if flags.all_namespaces { "" } else { client.default_namespace() }.to_owned();

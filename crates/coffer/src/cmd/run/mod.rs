@@ -206,7 +206,7 @@ impl<'a> Runner<'a> {
                 }
                 // The next command must not overlap with children of this one, which may still hold its port.
                 code = child.wait(restarting && !killed, &*self.clock) => {
-                    return Ok(Some(code.map_err(Failure::problem)?).filter(|_| !restarting));
+                    return Ok((!restarting).then_some(code.map_err(Failure::problem)?));
                 }
                 () = &mut kill_timer => {
                     kill_timer = never();

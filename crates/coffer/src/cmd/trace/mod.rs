@@ -121,7 +121,7 @@ fn add_search_flags(options: &mut Options, flags: &Trace) -> Result<(), Failure>
 
     let old: Result<Vec<_>, _> =
         flags.old_value_file.iter().map(|file| value("--old-value-file", file)).collect();
-    options.value_search = Some(Arc::new(ValueSearch::new(old?.concat()))).filter(|_| !flags.skip_copies);
+    options.value_search = (!flags.skip_copies).then_some(Arc::new(ValueSearch::new(old?.concat())));
     options.selector.clone_from(&flags.selector);
     options.acknowledged.clone_from(&flags.acknowledge);
     options.ignored_copies.clone_from(&flags.ignore_copy);

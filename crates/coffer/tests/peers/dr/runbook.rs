@@ -59,7 +59,7 @@ pub(super) fn section(heading: &str) -> Vec<String> {
         std::fs::read_to_string(pages::path("docs/encryption/disaster-recovery.md")).expect("the page");
     let (_, rest) = page.split_once(&format!("# {heading}\n")).expect(heading);
     let parts = Vec::from_iter(rest.split("```"));
-    let blocks = parts.chunks_exact(2).take_while(|pair| !pair[0].contains("\n#"));
+    let blocks = parts.as_chunks::<2>().0.iter().take_while(|pair| !pair[0].contains("\n#"));
     let script =
         String::from_iter(blocks.filter_map(|pair| pair[1].strip_prefix("sh\n"))).replace("\\\n", "");
     let commands = script.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -149,7 +149,7 @@ fn a_restore_stays_reported_after_later_writes_have_hidden_it() {
     // The restore is seen by a running replicator, by one that starts, or by none.
     for (running, starts, bump) in [(true, false, 1000), (false, true, 1000), (false, false, 1_000_000_000)] {
         let mut sites = paired();
-        let mut process = Some(restored(&sites, bump)).filter(|_| running);
+        let mut process = running.then_some(restored(&sites, bump));
         process.iter_mut().for_each(Process::settle);
         if starts {
             sites.refusal();

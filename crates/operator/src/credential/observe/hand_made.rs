@@ -100,7 +100,7 @@ pub(crate) fn replaced_login(
         let is_same_server = [Part::Host, Part::Port, Part::Database].into_iter().all(is_same);
         let user =
             old.value(Part::User).map(Into::into).or_else(|| predecessor("username")).or_else(kept_name)?;
-        Some((user, old.value(Part::Password)?.into())).filter(|_| is_generated && is_same_server)
+        (is_generated && is_same_server).then_some((user, old.value(Part::Password)?.into()))
     };
     // In any other text, such as a configuration file, the password is all that has changed.
     let from_text = |(key, value): (&String, &SecretBytes)| {

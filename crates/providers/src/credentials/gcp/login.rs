@@ -252,11 +252,12 @@ impl Login {
     }
 
     async fn load(&self, source: impl ProvideCredential<Credential = Credential>) -> Result<Grant> {
-        let token = reqsign::load(source, &self.context, &self.http).await?.and_then(|found| found.token);
+        let found = reqsign::load(source, &self.context, &self.http).await?;
+        let token = found.as_ref().and_then(Credential::token);
         let token = token.ok_or_else(|| ProviderError::auth("the credentials yield no access token"))?;
         Ok((
-            token.access_token.into(),
-            lifetime_until(&self.context, token.expires_at.map(|time| time.as_second())),
+            token.access_token().to_owned().into(),
+            lifetime_until(&self.context, token.expires_at().map(|time| time.as_second())),
         ))
     }
 }

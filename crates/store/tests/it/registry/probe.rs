@@ -116,7 +116,7 @@ impl Kv for Probe {
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, KvError> {
         self.ranges.lock().push(request.clone());
         self.admitted().await?;
-        let panics = self.panics.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let panics = self.panics.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         assert!(panics.is_err(), "as the test wants it");
         self.inner.range(request).await
     }

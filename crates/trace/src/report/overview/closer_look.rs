@@ -51,7 +51,7 @@ impl Draft {
             }
         }
 
-        Self { secret: Some(secret).filter(|_| !uncertain.is_empty()), key, outline, records, uncertain }
+        Self { secret: (!uncertain.is_empty()).then_some(secret), key, outline, records, uncertain }
     }
 
     pub(super) fn needs_requests(&self) -> bool {

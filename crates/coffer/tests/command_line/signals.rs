@@ -100,7 +100,10 @@ fn half_a_request(data: &Path) -> impl Sized + use<> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate("ca.crt")).expect("a root");
     let key = PrivateKeyDer::from_pem_file(pem("admin.key")).expect("a key");
-    let config = rustls::ClientConfig::builder()
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    let config = rustls::ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("a version of TLS")
         .with_root_certificates(roots)
         .with_client_auth_cert(vec![certificate("admin.crt")], key)
         .expect("a configuration");

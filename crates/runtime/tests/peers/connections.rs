@@ -43,9 +43,14 @@ async fn client_certificate_files_are_reloaded() {
     let trusted = Pki::create(&world.path("trusted"));
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(trusted.path("ca.crt")).unwrap()).unwrap();
-    let tls = rustls::ServerConfig::builder()
+    let provider = std::sync::Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let tls = rustls::ServerConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_client_cert_verifier(
-            rustls::server::WebPkiClientVerifier::builder(roots.into()).build().unwrap(),
+            rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), provider)
+                .build()
+                .unwrap(),
         )
         .with_cert_resolver(Arc::new(Certificate::from_files(
             world.path("apiserver.crt"),

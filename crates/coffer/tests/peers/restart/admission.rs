@@ -199,7 +199,7 @@ pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(n
     ns.workload("statefulsets/a", &["secrets/db/a", "secrets/api/a"], json!({"spec": spec}));
     let start = ns.settle();
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.rotate(super::kubelet::BAD);
     until("the first eviction", || {
         ns.restart("secret/db --evict --wait --timeout=5s", 1);

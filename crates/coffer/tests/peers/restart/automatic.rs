@@ -401,7 +401,7 @@ pub(super) fn a_restart_for_another_secret_counts_for_the_one_that_it_delivers(n
     ns.sentinel();
     ns.settle();
 
-    let history = ns.cluster.history.read_recursive();
+    let history = ns.cluster.history.read();
     ns.change("secrets/other", &[("a", NEW)]);
     ns.rotate(BAD);
     // Both changes are in the history when it starts. The restart of `a` is recorded for both.
@@ -421,7 +421,7 @@ pub(super) fn a_key_that_is_added_and_removed_restarts_only_its_holder(ns: &Name
     ns.settle();
 
     let operator = ns.operator("");
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.change("secrets/db", &[("z", BAD)]);
     ns.wait_for_unready("a", "CrashLoopBackOff");
 

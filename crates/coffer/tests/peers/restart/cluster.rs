@@ -8,7 +8,7 @@ use coffer_sim::peers::{
 use http::Method;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
-use parking_lot::RwLock;
+use parking_lot::RecursiveRwLock;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     runtime: Runtime,
     pub(super) kubelet: Arc<Kubelet>,
     /// A scenario holds a read lock on this while it needs the earlier versions of Secrets, which blocks `compact`.
-    pub(super) history: RwLock<()>,
+    pub(super) history: RecursiveRwLock<()>,
     _controllers: KubeControllerManager,
     pub(super) server: KubeApiserver,
     etcd: Etcd,
@@ -56,7 +56,7 @@ impl Cluster {
             client,
             runtime,
             kubelet,
-            history: RwLock::default(),
+            history: RecursiveRwLock::default(),
             _controllers: controllers,
             server,
             etcd,

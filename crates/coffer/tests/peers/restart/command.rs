@@ -173,7 +173,7 @@ pub(super) fn only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing(ns
         ("list", "pods replicasets deployments statefulsets daemonsets rollouts"),
     ]);
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.rotate(NEW);
     for user in [ns, &reader] {
         assert_eq!(
@@ -348,7 +348,7 @@ pub(super) fn a_failure_that_is_rolled_back_still_holds_its_value(ns: &Namespace
     assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/z", ns.name)).code, 0);
     until("the rollback", || ns.holds("z", OLD).then_some(()));
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.rotate(NEW);
     ns.restart("secret/other --wait", 0);
     ns.wait_for(&["b"], NEW);
@@ -546,7 +546,7 @@ pub(super) fn a_failed_workload_that_is_scaled_to_zero_still_stops_the_same_comm
     assert!(ns.actions("secret/db", 1).contains(&"Deployment/b blocked".to_owned()));
     assert_eq!(ns.restarted(), ["a"]);
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
     ns.wait_for(&["b"], NEW);
@@ -613,7 +613,7 @@ pub(super) fn create_again(ns: &Namespace<'_>, was_immutable: bool) {
 pub(super) fn a_mutable_successor_of_an_immutable_secret_is_no_success(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
     {
-        let _history = ns.cluster.history.read_recursive();
+        let _history = ns.cluster.history.read();
         create_again(ns, true);
         assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked"]);
         assert!(ns.restarted().is_empty());
@@ -633,7 +633,7 @@ pub(super) fn a_mutable_successor_of_an_immutable_secret_is_no_success(ns: &Name
 
 pub(super) fn a_successor_of_a_mutable_secret_is_rolled_out(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     create_again(ns, false);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/a restarted"]);
 }
@@ -669,7 +669,7 @@ pub(super) fn a_failure_outlasts_its_workload(ns: &Namespace<'_>) {
     ns.remove("b");
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/c blocked"]);
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/c restarted"]);
     assert!(ns.get("deployments/c")["metadata"]["annotations"]["coffer.dev/restart"].is_null());
@@ -691,7 +691,7 @@ pub(super) fn a_failure_outlasts_its_workload_in_another_namespace(ns: &Namespac
     ns.restart("-A secret/far --wait", 1);
     assert!(other.restarted().is_empty());
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     rotate(NEW);
     ns.restart("-A secret/far --wait", 0);
     other.wait_for(&["a"], NEW);

@@ -37,7 +37,7 @@ pub(super) fn an_override_ends_no_failure_even_after_it_is_removed(ns: &Namespac
     assert_blocked();
     assert_eq!(ns.restarted(), ["a"]);
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/a restarted", "Deployment/b restarted"]);
 }
@@ -50,7 +50,7 @@ pub(super) fn restoring_a_key_ends_the_failure_that_its_removal_has_caused(ns: &
     }
     ns.settle();
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     next_second();
     // A removal alone leaves no time in `managedFields`, so the patch also sets a label.
     ns.patch("secrets/db", &json!({"metadata": {"labels": {"edited": "yes"}}, "data": {"a": null}}));
@@ -125,7 +125,7 @@ pub(super) fn a_bad_value_that_is_removed_and_added_again_stays_halted(ns: &Name
 }
 
 pub(super) fn an_earlier_bad_value_that_returns_stays_halted(ns: &Namespace<'_>) {
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     let operator = halt_and_park(ns, || {
         ns.rotate(BAD);
         until("the first halt", || ns.event("b", "RestartHalted"));
@@ -144,7 +144,7 @@ pub(super) fn an_earlier_bad_value_that_returns_stays_halted(ns: &Namespace<'_>)
 
 pub(super) fn an_earlier_bad_value_that_returns_still_blocks_a_command(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({}));
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     for word in [BAD, &format!("also-{BAD}")] {
         ns.rotate(word);
         ns.restart("secret/db --wait", 1);
@@ -164,7 +164,7 @@ pub(super) fn an_earlier_bad_value_that_returns_still_blocks_a_command(ns: &Name
 
 pub(super) fn a_command_drops_its_hold_once_the_old_value_is_back(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({}));
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
 
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);

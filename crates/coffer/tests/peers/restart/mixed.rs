@@ -45,7 +45,7 @@ pub(super) fn the_controller_delivers_no_withheld_value_that_returns(ns: &Namesp
     // Without this pause, the history could not show that the pods started with the first value.
     (0..3).for_each(|_| next_second());
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
     ns.remove("a");

@@ -147,7 +147,7 @@ impl Namespace<'_> {
             Operator { namespace: self, process, port, changes: Cell::new(0), _directory: directory };
 
         // Until the operator's watch runs, it can see the sentinel's change only in the history.
-        let _history = self.cluster.history.read_recursive();
+        let _history = self.cluster.history.read();
         operator.catch_up();
         operator
     }

@@ -77,7 +77,7 @@ pub(super) fn each_shared_key_is_released_by_itself(ns: &Namespace<'_>) {
     ns.change("secrets/one", &[("a", "first")]);
     assert_eq!(ns.actions(both, 1), ["Deployment/a restarted", "StatefulSet/b blocked"]);
 
-    let _history = ns.cluster.history.read_recursive();
+    let _history = ns.cluster.history.read();
     ns.change("secrets/two", &[("a", "second")]);
     ns.restart(both, 0);
     assert_eq!(ns.restarted(), ["a", "b"]);

@@ -32,7 +32,7 @@ pub(super) fn a_workload_without_annotations_halts_the_value_that_it_fails_on(ns
     ns.workload("deployments/b", &["secrets/db/a"], json!({}));
     let start = ns.settle();
 
-    let history = ns.cluster.history.read_recursive();
+    let history = ns.cluster.history.read();
     crash_b_on_bad_value(ns);
     let operator = ns.operator("");
     let message = until("the halt", || {
@@ -57,7 +57,7 @@ pub(super) fn a_later_change_of_another_key_hides_no_failure(ns: &Namespace<'_>)
     ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), recreated()));
     let start = ns.settle();
 
-    let history = ns.cluster.history.read_recursive();
+    let history = ns.cluster.history.read();
     crash_b_on_bad_value(ns);
     crash(ns, "b", 1);
     next_second();
@@ -85,7 +85,7 @@ pub(super) fn a_hung_pod_without_annotations_does_not_hold_the_correction(ns: &N
     ns.workload("deployments/b", &["secrets/db/a"], json!({"spec": {"progressDeadlineSeconds": 5}}));
     ns.settle();
 
-    let history = ns.cluster.history.read_recursive();
+    let history = ns.cluster.history.read();
     ns.rotate(UNREADY);
     ns.delete("pods?labelSelector=app=b");
     ns.wait_for_unready("b", "running");
@@ -272,7 +272,7 @@ fn share_a_config_map(ns: &Namespace<'_>, variables: &[&str]) -> Moment {
 
 pub(super) fn a_failure_on_an_object_that_causes_no_restarts_blocks_its_other_users(ns: &Namespace<'_>) {
     // The history is needed, because no restart record has the ConfigMap yet.
-    let history = ns.cluster.history.read_recursive();
+    let history = ns.cluster.history.read();
     let start = share_a_config_map(ns, &[]);
 
     ns.delete("pods?labelSelector=app=b");

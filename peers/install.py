@@ -604,6 +604,8 @@ def build(go, name):
     print(f"building {name} ...", flush=True)
     # By default, the compiler spends much of its time collecting garbage.
     environment = {"GOGC": "400", **os.environ, "CGO_ENABLED": "0", "GOWORK": "off"}
+    # Upstream's releases are built with Go 1.26, whose JSON decoder has other messages.
+    environment["GOEXPERIMENT"] = "nojsonv2"
     environment["GOFLAGS"] = f"-buildvcs=false {os.environ.get('GOFLAGS', '')}".strip()
     # Beside the target first: a build that is stopped must not leave half a program behind.
     unfinished = BIN / f".{name}.new"

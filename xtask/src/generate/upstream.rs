@@ -118,6 +118,8 @@ pub(crate) fn go_command(go: &str, folder: &Path, verb: &str) -> Command {
     let mut command = Command::new(go);
     command
         .env("CGO_ENABLED", "0")
+        // Upstream's releases are built with Go 1.26, whose JSON decoder has other messages.
+        .env("GOEXPERIMENT", "nojsonv2")
         .env("GOGC", "400")
         .env("GOWORK", "off")
         .env("GO", go)

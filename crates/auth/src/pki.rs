@@ -157,7 +157,7 @@ fn ensure_service_account_key(files: &mut Files, written: &mut Vec<String>) -> R
                 .map_err(|error| unreadable(ACCOUNT_KEY, error))?;
         }
         None => {
-            files.insert(ACCOUNT_KEY.to_owned(), KeyPair::generate()?.serialize_pem().into());
+            files.insert(ACCOUNT_KEY.to_owned(), new_key()?.serialize_pem().into());
             written.push(ACCOUNT_KEY.to_owned());
         }
     }
@@ -379,10 +379,15 @@ impl Authority {
     fn sign(&self, mut params: CertificateParams, now: Timestamp) -> Result<(String, SecretBytes), PkiError> {
         set_validity(&mut params, now, LIFETIME);
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         Ok((certificate.pem(), key.serialize_pem().into()))
     }
+}
+
+/// P-256 signs and verifies several times faster than rcgen's default, and more verifiers of tokens accept ES256.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn new_ca(now: Timestamp) -> Result<(String, SecretBytes), PkiError> {
@@ -393,7 +398,7 @@ fn new_ca(now: Timestamp) -> Result<(String, SecretBytes), PkiError> {
     params.key_usages =
         vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut params, now, CA_LIFETIME);
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     let certificate = params.self_signed(&key)?;
     Ok((certificate.pem(), key.serialize_pem().into()))
 }
@@ -466,6 +471,16 @@ mod tests {
         Wanted {
             extra_names: extra.iter().map(|name| (*name).to_owned()).collect(),
             clients: clients.to_vec(),
+        }
+    }
+
+    #[test]
+    fn every_key_is_on_the_curve_p_256() {
+        let mut files = Files::new();
+        complete(&mut files, &wanted(&[], &[Client::admin()]), at(0)).expect("complete");
+        for name in ["ca.key", "server.key", "admin.key", "service-account.key"] {
+            let key = KeyPair::from_pem(str::from_utf8(files[name].expose()).expect("PEM")).expect("a key");
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256, "{name}");
         }
     }
 

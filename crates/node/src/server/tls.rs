@@ -27,7 +27,7 @@ impl KeyPair {
     /// Generates a certificate for `address` whose subject is the user `coffer` in `group`.
     pub(super) fn generate(group: &str, address: IpAddr) -> Result<Self, String> {
         let generate = || {
-            let key = rcgen::KeyPair::generate()?;
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
             let mut parameters = rcgen::CertificateParams::new([address.to_string()])?;
             parameters.distinguished_name.push(rcgen::DnType::CommonName, "coffer");
             parameters.distinguished_name.push(rcgen::DnType::OrganizationName, group);

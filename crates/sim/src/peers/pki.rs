@@ -22,7 +22,7 @@ impl Pki {
     /// When files cannot be written.
     pub fn create(directory: &Path) -> Self {
         std::fs::create_dir_all(directory).expect("a directory");
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, "peers-ca");
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -33,7 +33,7 @@ impl Pki {
         let names = ["localhost", "127.0.0.1", "kubernetes", "kubernetes.default", "kubernetes.default.svc"];
         pki.certificate("apiserver", "kube-apiserver", &[], &names);
         pki.certificate("admin", "admin", &["system:masters"], &[]);
-        let service_accounts = KeyPair::generate().expect("a key");
+        let service_accounts = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         std::fs::write(directory.join("sa.key"), service_accounts.serialize_pem()).expect("written");
         std::fs::write(directory.join("sa.pub"), service_accounts.public_key_pem()).expect("written");
         pki
@@ -62,7 +62,7 @@ impl Pki {
     /// # Panics
     /// When files cannot be written.
     pub fn certificate(&self, file: &str, user: &str, groups: &[&str], names: &[&str]) {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut parameters = CertificateParams::new(names).expect("valid names");
         parameters.distinguished_name.push(DnType::CommonName, user);

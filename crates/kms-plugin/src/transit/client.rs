@@ -67,7 +67,7 @@ impl Client {
             request = request.header("X-Vault-Token", token.expose());
         }
         if let Some(namespace) = &self.namespace {
-            request = request.header("X-Vault-Namespace", namespace);
+            request = request.header("X-Vault-Namespace", namespace.as_bytes());
         }
         let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
         let request = request.body(body).map_err(|_| {

@@ -312,7 +312,7 @@ async fn request(mut url: String, address: &str, headers: &[HTTPHeader]) -> Resu
     for _ in 0..MAX_REQUESTS {
         let request = headers
             .iter()
-            .fold(client.get(&url), |request, header| request.header(&header.name, &header.value));
+            .fold(client.get(&url), |request, header| request.header(&header.name, header.value.as_bytes()));
         let response = request.send().await.map_err(|_| ProbeError::NoHttpResponse(address.to_owned()))?;
 
         let location = response.headers().get(http::header::LOCATION).and_then(|value| value.to_str().ok());
@@ -361,7 +361,7 @@ mod tests {
             }
         });
 
-        let headers = [HTTPHeader { name: "token".to_owned(), value: "example".to_owned() }];
+        let headers = [HTTPHeader { name: "token".to_owned(), value: "exämple".to_owned() }];
         for (path, expected) in [
             ("to-up", None),
             ("elsewhere", None),

@@ -103,7 +103,7 @@ pub(super) fn bearer(token: &str) -> Result<HeaderValue, String> {
 }
 
 fn sensitive(scheme: &str, value: &str) -> Result<HeaderValue, String> {
-    let mut header = HeaderValue::try_from(format!("{scheme} {value}"))
+    let mut header = HeaderValue::try_from(format!("{scheme} {value}").into_bytes())
         .map_err(|_| "the token contains a line break or another control character")?;
     header.set_sensitive(true);
     Ok(header)
@@ -116,15 +116,34 @@ pub(super) fn impersonation(user: &User) -> Result<HeaderMap, http::Error> {
         [("impersonate-user", &user.as_user), ("impersonate-uid", &user.as_uid)].into_iter().chain(groups)
     {
         if !value.is_empty() {
-            headers.try_append(name, value.try_into()?)?;
+            headers.try_append(name, value.as_bytes().try_into()?)?;
         }
     }
     for (key, values) in &user.as_user_extra {
         let mut name = "impersonate-extra-".to_owned();
         crate::api::percent_encode(key, &mut name);
         for value in values {
-            headers.try_append(HeaderName::try_from(&name)?, value.try_into()?)?;
+            headers.try_append(HeaderName::try_from(&name)?, value.as_bytes().try_into()?)?;
         }
     }
     Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_outside_ascii_are_sent_as_utf_8() {
+        let mut user = User::default();
+        user.as_user = "zoë".to_owned();
+        user.as_groups = vec!["büro".to_owned()];
+        user.as_user_extra.insert("city".to_owned(), vec!["東京".to_owned()]);
+
+        let headers = impersonation(&user).unwrap();
+        assert_eq!(headers["impersonate-user"].as_bytes(), "zoë".as_bytes());
+        assert_eq!(headers["impersonate-group"].as_bytes(), "büro".as_bytes());
+        assert_eq!(headers["impersonate-extra-city"].as_bytes(), "東京".as_bytes());
+        assert_eq!(bearer("schlüssel").unwrap().as_bytes(), "Bearer schlüssel".as_bytes());
+    }
 }

@@ -94,8 +94,10 @@ impl Client {
             .method(method)
             .uri(format!("{}{path}", self.url))
             .header("content-type", media);
-        let request =
-            self.headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
+        let request = self
+            .headers
+            .iter()
+            .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
         let response = RUNTIME.block_on(self.https.send(request.body(body).expect("a request"))).expect(path);
         let text = String::from_utf8_lossy(response.body.expose());

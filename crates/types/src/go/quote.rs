@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+
 /// Quotes and escapes a string like Go's `%q`.
 pub fn go_quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
@@ -38,11 +40,10 @@ pub fn is_print(character: char) -> bool {
     if character.is_ascii() {
         return (' '..='~').contains(&character);
     }
-    // Rust escapes a combining mark only at the start of a string, so the character is tested after an `a`.
-    let mut pair = String::with_capacity(5);
-    pair.push('a');
-    pair.push(character);
-    pair.escape_debug().nth(1) == Some(character)
+    !matches!(
+        character.general_category_group(),
+        GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other
+    )
 }
 
 /// A list as Go's `%q` prints `[]string`: `["a" "b"]`.

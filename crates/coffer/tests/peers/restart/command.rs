@@ -41,8 +41,11 @@ pub(super) fn the_command_stops_at_the_first_failure_and_repairs_that_workload_f
     ns.rotate(NEW);
     let output = ns.paste(&format!("coffer restart -n {} secret/db --wait --probation=0s", ns.name));
     assert_eq!(output.code, 0, "{output:?}");
-    let steps = ["b: restarting", "b: done", "c: restarting"].map(|it| output.stderr.find(it));
-    assert!(steps[0].is_some() && steps.is_sorted(), "the progress is shown: {}", output.stderr);
+    // `b` is done when its last old pod has ended, which may be after `c` has begun.
+    for order in [["b: restarting", "b: done"], ["b: restarting", "c: restarting"]] {
+        let steps = order.map(|it| output.stderr.find(it));
+        assert!(steps[0].is_some() && steps.is_sorted(), "the progress is shown: {}", output.stderr);
+    }
     ns.wait_for(&["a", "b", "c"], NEW);
     assert_eq!(ns.turns(start), ["a", "b", "c"]);
     assert_eq!(["a", "b", "c"].map(|it| ns.fewest_ready(it, start)), [2; 3]);

@@ -135,10 +135,12 @@ mod tests {
 
     #[test]
     fn names_outside_ascii_are_sent_as_utf_8() {
-        let mut user = User::default();
-        user.as_user = "zoë".to_owned();
-        user.as_groups = vec!["büro".to_owned()];
-        user.as_user_extra.insert("city".to_owned(), vec!["東京".to_owned()]);
+        let user = User {
+            as_user: "zoë".to_owned(),
+            as_groups: vec!["büro".to_owned()],
+            as_user_extra: [("city".to_owned(), vec!["東京".to_owned()])].into(),
+            ..User::default()
+        };
 
         let headers = impersonation(&user).unwrap();
         assert_eq!(headers["impersonate-user"].as_bytes(), "zoë".as_bytes());

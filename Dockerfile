@@ -1,5 +1,5 @@
 # The image that `cargo xtask dist` writes, for those who build with a container engine:
-#   docker build --tag coffer:0.1.2 .
+#   docker build --tag coffer:0.2.0 .
 FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .

@@ -1,4 +1,4 @@
-# A tag such as v0.1.2 publishes the packages, the image and the chart. See docs/contributing/releasing.md.
+# A tag such as v0.2.0 publishes the packages, the image and the chart. See docs/contributing/releasing.md.
 name: release
 
 on:

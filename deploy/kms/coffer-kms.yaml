@@ -20,7 +20,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: plugin
-    image: coffer:0.1.2
+    image: coffer:0.2.0
     args:
     - kms-plugin
     - --listen=unix:///run/coffer/kms.sock

@@ -9,7 +9,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 ---
 # Source: coffer/templates/operator.yaml
 apiVersion: v1
@@ -20,7 +20,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 ---
 # Source: coffer/templates/webhook.yaml
 apiVersion: v1
@@ -31,7 +31,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 ---
 # Source: coffer/templates/webhook.yaml
 apiVersion: v1
@@ -42,7 +42,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
     external-secrets.io/component: webhook
   annotations:
     helm.sh/resource-policy: keep
@@ -55,7 +55,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 rules:
   - apiGroups:
     - admissionregistration.k8s.io
@@ -89,7 +89,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 rules:
   - apiGroups:
     - external-secrets.io
@@ -272,7 +272,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -338,7 +338,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -407,7 +407,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
     servicebinding.io/controller: "true"
 rules:
   - apiGroups:
@@ -428,7 +428,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -446,7 +446,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -465,7 +465,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 rules:
   - apiGroups:
     - ""
@@ -499,7 +499,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 rules:
   - apiGroups:
     - coordination.k8s.io
@@ -527,7 +527,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 rules:
   - apiGroups:
     - coordination.k8s.io
@@ -555,7 +555,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -574,7 +574,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -593,7 +593,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -612,7 +612,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
     coffer.dev/port: webhook
 spec:
   type: ClusterIP
@@ -634,7 +634,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 spec:
   replicas: 1
   revisionHistoryLimit: 10
@@ -647,7 +647,7 @@ spec:
       labels:
         app.kubernetes.io/instance: coffer
         app.kubernetes.io/name: coffer-cert-controller
-        app.kubernetes.io/version: 0.1.2
+        app.kubernetes.io/version: 0.2.0
     spec:
       automountServiceAccountToken: true
       containers:
@@ -665,7 +665,7 @@ spec:
         - --secret-namespace=coffer
         - --service-name=coffer-webhook
         - --service-namespace=coffer
-        image: coffer:0.1.2
+        image: coffer:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -708,7 +708,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 spec:
   replicas: 1
   revisionHistoryLimit: 10
@@ -721,7 +721,7 @@ spec:
       labels:
         app.kubernetes.io/instance: coffer
         app.kubernetes.io/name: coffer
-        app.kubernetes.io/version: 0.1.2
+        app.kubernetes.io/version: 0.2.0
     spec:
       automountServiceAccountToken: true
       containers:
@@ -735,7 +735,7 @@ spec:
         - --loglevel=info
         - --metrics-addr=:8080
         - --trusted-namespaces=coffer
-        image: coffer:0.1.2
+        image: coffer:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -778,7 +778,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
 spec:
   replicas: 1
   revisionHistoryLimit: 10
@@ -791,7 +791,7 @@ spec:
       labels:
         app.kubernetes.io/instance: coffer
         app.kubernetes.io/name: coffer-webhook
-        app.kubernetes.io/version: 0.1.2
+        app.kubernetes.io/version: 0.2.0
     spec:
       automountServiceAccountToken: false
       containers:
@@ -805,7 +805,7 @@ spec:
         - --loglevel=info
         - --metrics-addr=:8080
         - --port=10250
-        image: coffer:0.1.2
+        image: coffer:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -865,7 +865,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
     external-secrets.io/component: webhook
 webhooks:
   - name: validate.externalsecret.external-secrets.io
@@ -893,7 +893,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.2
+    app.kubernetes.io/version: 0.2.0
     external-secrets.io/component: webhook
 webhooks:
   - name: validate.secretstore.external-secrets.io

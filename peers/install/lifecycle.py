@@ -148,7 +148,7 @@ def install_with_the_defaults() -> None:
         restricted_namespace(namespace)
     assert "violates PodSecurity" in until(
         lambda: (
-            get("sa default -n coffer") and refusal("kubectl", "run", "control", "-n=coffer", "--image=coffer:0.1.2")
+            get("sa default -n coffer") and refusal("kubectl", "run", "control", "-n=coffer", "--image=coffer:0.2.0")
         )
     )
     helm(f"install coffer {CHART} -n coffer")

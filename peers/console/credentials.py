@@ -132,7 +132,7 @@ def a_stuck_rotation_names_its_holder(stage: Stage) -> None:
     rotate(stage, STUCK)
     stage.go(f"/secrets/{NAMESPACE}/{STUCK}")
     for _ in screens(stage):
-        expect(page.locator(".heading .badge")).to_have_text("rotation stuck")
+        expect(page.locator(".heading .badge")).to_have_text("rotation stalled")
         expect(page.locator("#findings li").first).to_contain_text("Pod/debug")
         expect(stage.badge("pod debug")).to_have_text(["stale"])
         has_generations(page.locator("#rotation"), "kept", "current")
@@ -148,7 +148,7 @@ def red_marks_the_cause_of_a_halt(stage: Stage) -> None:
     stage.go(f"/secrets/{NAMESPACE}/{HALTED}")
     for _ in screens(stage):
         has_generations(page.locator("#rotation"), "kept", "failed")
-        expect(page.locator(".heading .badge")).to_have_text("rotation halted")
+        expect(page.locator(".heading .badge")).to_have_text("rotation stalled")
         expect(stage.badge(f"pod checkout-{NEW}")).to_have_text(["failing", "current"])
         for protected in ["orders", "reconciliation"]:
             expect(stage.badge(f"workload Deployment/{protected}")).to_have_text(["held back"])
@@ -165,7 +165,7 @@ def the_lists_lead_with_what_needs_a_person(stage: Stage) -> None:
     expect(row(stage, HALTED).locator(".name")).to_be_focused()
     row(stage, HEALTHY).get_by_role("link", name="History").click()
     for _ in screens(stage):
-        expect(page.locator(".identity .badge")).to_have_text(["halted", "stalled", "healthy"])
+        expect(page.locator(".identity .badge")).to_have_text(["stalled", "stalled", "healthy"])
         expect(page.locator(".obstacle strong")).to_have_text([re.compile("has failed"), re.compile("Pod/debug")])
         has_generations(row(stage, HALTED), "kept", "failed")
         has_generations(row(stage, STUCK), "kept", "current")
@@ -182,7 +182,7 @@ def the_lists_lead_with_what_needs_a_person(stage: Stage) -> None:
 
     stage.go(f"/?namespace={NAMESPACE}")
     for _ in screens(stage):
-        expect(page.locator('td[data-label="Verdict"]')).to_have_text(["rotation halted", "rotation stuck", "current"])
+        expect(page.locator('td[data-label="Verdict"]')).to_have_text(["rotation stalled", "rotation stalled", "current"])
         expect(page.locator(".problem").first).to_contain_text("Deployment/checkout failing")
         # The operator has recorded these changes, so their ages are exact.
         expect(page.locator('td[data-label="Age"]')).to_have_text([re.compile(r"^\d+ (s|min)$")] * 3)

@@ -133,5 +133,5 @@ def the_overview_shows_rotations(stage: Stage) -> None:
     stage.go("/?namespace=treasury&sort=rotation")
     cells = ["verifying", "rolling", "first value", "rotated .* ago"]
     expect(page.locator('td[data-label="Rotation"]')).to_have_text([re.compile(it) for it in cells])
-    expect(page.locator("#changes")).to_contain_text("treasury/token · rotation stuck")
+    expect(page.locator("#changes")).to_contain_text("treasury/token · rotation stalled")
     stage.shot("overview-rotations")

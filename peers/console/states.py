@@ -42,7 +42,7 @@ ROTATIONS = [
     Rotation(situations.kept, "Keeping", "ready", 0, "keeping", "keeps a replaced credential valid until 2"),
     Rotation(situations.paused, "Paused", "paused", 0, "paused", "coffer.dev/paused stops its rotations"),
     Rotation(situations.suspended, "Paused", "paused", 1, "paused", "coffer.dev/paused stops its rotations"),
-    Rotation(situations.crashed, "WorkloadFailed", "stalled", 1, "halted", "Deployment/crashed"),
+    Rotation(situations.crashed, "WorkloadFailed", "stalled", 1, "stalled", "Deployment/crashed"),
     Rotation(situations.held, "PodHasOldValue", "stalled", 1, "stalled", "Pod/held"),
     Rotation(situations.copied, "CopyHasOldValue", "stalled", 1, "stalled", "ConfigMap/copied"),
     Rotation(situations.referenced, "Blocked", "stalled", 1, "stalled", "Ingress/referenced"),

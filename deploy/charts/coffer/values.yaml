@@ -143,7 +143,7 @@ restarts:
   # Grants `create` on pods, for a dry run before a restart that stops a pod before its successor exists.
   # RBAC cannot limit that to dry runs. Without it, such a restart goes ahead, and its event says "not checked".
   checkAdmission: false
-  # The workloads of one change that roll at once. With 0, all do and no failure halts them, as with Reloader.
+  # The workloads of one change that roll at once. With 0, all do and no failure stops them, as with Reloader.
   maxParallel: 1
   # These default to 10s, 5s, 1m and 30s.
   delay: ""

@@ -65,11 +65,6 @@ impl Status {
         self.has_reason(&[Reason::Keeping])
     }
 
-    /// Whether a workload has failed with the new value, so that no other is restarted.
-    pub fn is_halted(&self) -> bool {
-        self.has_reason(&[Reason::WorkloadFailed])
-    }
-
     /// Whether the Ready condition of the ExternalSecret has the cause of the trouble.
     pub fn is_explained_by_owner(&self) -> bool {
         self.has_reason(&[Reason::RefreshFailed, Reason::LoginRejected, Reason::CredentialExpired])

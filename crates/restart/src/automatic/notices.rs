@@ -280,13 +280,13 @@ fn news(member: &Member<'_>, decision: &Decision, round: &Round) -> Option<(Reas
         }
         Status::Halted { .. } => (Reason::RestartHalted, text),
         Status::Failed(_) if decision.has_failed && failure_halts_others => {
-            let advice = "the change is halted until this workload works or the value is corrected";
+            let advice = "the change has stalled until this workload works or the value is corrected";
             (
                 Reason::RestartHalted,
                 format!("{text}; {advice}; see coffer restart -n {} --status", plan.namespace),
             )
         }
-        Status::Failed(_) => (Reason::RestartFailed, format!("{text}; this does not halt the change")),
+        Status::Failed(_) => (Reason::RestartFailed, format!("{text}; this does not stop the change")),
         Status::Stuck(Hindrance::Reverted, _) => (Reason::RestartReverted, text),
         Status::Stuck(Hindrance::Rejected, _) => (Reason::RestartFailed, text),
         Status::Stuck(..) => (Reason::RestartSkipped, text),

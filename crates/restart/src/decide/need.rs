@@ -355,7 +355,7 @@ impl<'a> Need<'a> {
         {
             return Status::Stuck(
                 Hindrance::Blocked,
-                format!("its release is stuck, so repair that first; {why}"),
+                format!("its release has stalled, so repair that first; {why}"),
             );
         }
 

@@ -194,7 +194,7 @@ impl fmt::Display for Cause<'_> {
     /// it. Most causes bring their own text.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::StuckChange(change) => write!(out, "{}: {}", change.title, change.message),
+            Self::StuckChange(change) => write!(out, "{}: {}", change.kind.label(), change.message),
             Self::Sync(external, cause) => cause.describe(external, out),
             Self::Owner(cause) => cause.describe(out),
             // The origin is the Secret from which this one is copied.

@@ -68,9 +68,8 @@ impl ProblemKind {
     /// Returns the name of this kind for display, such as "sync failed".
     pub fn label(self) -> &'static str {
         match self {
-            Self::RotationStuck => "rotation stuck",
-            Self::RestartHalted => "restart halted",
-            Self::RestartBlocked => "restart blocked",
+            Self::RotationStuck => "rotation stalled",
+            Self::RestartHalted | Self::RestartBlocked => "restart stalled",
             Self::SyncFailed => "sync failed",
             Self::SyncOverdue => "sync overdue",
             Self::Edited => "edited",

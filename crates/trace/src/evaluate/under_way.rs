@@ -24,7 +24,7 @@ pub struct UnderWay {
     pub standing: Standing,
     /// Whether this is a rotation or a restart, and its state.
     pub kind: ChangeKind,
-    /// The `kind` for display, such as "rotation in progress" or "restart halted".
+    /// The `kind` in words, for JSON. The terminal and the console show [`ChangeKind::label`].
     pub title: &'static str,
     /// How far the change has come, and what it waits for.
     pub message: String,
@@ -72,15 +72,23 @@ impl ChangeKind {
         )
     }
 
-    fn title(self) -> &'static str {
+    /// Returns the name of this kind for display. Every change that needs a person is "stalled".
+    pub fn label(self) -> &'static str {
         match self {
             Self::RotationInProgress => "rotation in progress",
             Self::RotationPaused => "rotation paused",
-            Self::RotationStuck => "rotation stuck",
-            Self::RotationStalled => "rotation stalled",
+            Self::RotationStuck | Self::RotationStalled => "rotation stalled",
             Self::RestartInProgress => "restart in progress",
+            Self::RestartBlocked | Self::RestartHalted => "restart stalled",
+        }
+    }
+
+    fn title(self) -> &'static str {
+        match self {
+            Self::RotationStuck => "rotation stuck",
             Self::RestartBlocked => "restart blocked",
             Self::RestartHalted => "restart halted",
+            other => other.label(),
         }
     }
 }

@@ -16,19 +16,17 @@ pub(super) struct Change<'a> {
 
 /// The changes of one Secret, without a restart that only repeats the state of its rotation.
 pub(super) fn distinct(all: &[UnderWay]) -> Vec<Change<'_>> {
-    let has_halted = all.iter().any(|it| it.kind == ChangeKind::RestartHalted);
     let (rotations, mut restarts): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.kind.is_rotation());
     restarts.retain(|restart| rotations.iter().all(|it| it.standing != restart.standing));
 
     let changes = rotations.into_iter().chain(restarts).map(|change| {
-        let badge = match change.kind {
-            ChangeKind::RotationStuck if has_halted => Tone::Stale.badge("rotation halted"),
-            ChangeKind::RotationStalled => Tone::Stale.badge(change.title),
-            ChangeKind::RotationPaused => Tone::Warning.badge(change.title),
-            _ => Tone::from(change.standing).badge(change.title),
+        let tone = match change.kind {
+            ChangeKind::RotationStalled => Tone::Stale,
+            ChangeKind::RotationPaused => Tone::Warning,
+            _ => Tone::from(change.standing),
         };
         // A rotation's `message` starts with its stage, which has its own place on each page.
-        Change { badge, message: &change.obstacle, fix: &change.fix }
+        Change { badge: tone.badge(change.kind.label()), message: &change.obstacle, fix: &change.fix }
     });
     changes.collect()
 }

@@ -383,7 +383,7 @@ groups:
           summary: A restart for {{ $labels.input }} in {{ $labels.namespace }} failed, so its other workloads keep the old value. Run coffer restart -n {{ $labels.namespace }} --status.
           description: |-
             Run `coffer restart -n {{ $labels.namespace }} --status`, which names the workload that has failed.
-            If the value is wrong, correct it; the halt also ends when that workload recovers.
+            If the value is wrong, correct it; the restarts also continue when that workload recovers.
             If the value is right and the workload is broken or gone, run the printed `--exclude` command.
             For the phases, see docs/rotation/restarts.md#when-a-restart-waits.
       - alert: CofferRestartBlocked
@@ -396,7 +396,7 @@ groups:
         annotations:
           summary: The restart of {{ $labels.workload }} in {{ $labels.namespace }} cannot finish. Run coffer restart -n {{ $labels.namespace }} --status.
           description: |-
-            Run `coffer restart -n {{ $labels.namespace }} --status`, and remove the cause that it names, such as a disruption budget or a stuck rollout.
+            Run `coffer restart -n {{ $labels.namespace }} --status`, and remove the cause that it names, such as a disruption budget or a stalled rollout.
             For the causes, see docs/rotation/restarts.md#when-a-restart-waits.
       - alert: CofferRestartWatchFailing
         expr: min by (resource) (coffer_restart_watch_current{job="coffer-restarter-metrics"}) == 0

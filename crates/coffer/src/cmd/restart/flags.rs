@@ -12,7 +12,7 @@ use crate::flags::go_duration;
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Exit codes: 0 every stale workload is restarting or, with --wait, available,\n\
     1 one could not be restarted or the rollout is unfinished, 4 a workload's state is undetermined.\n\
-    With --status: 1 a change is halted or blocked, 4 nothing has continued one for five minutes.")]
+    With --status: 1 a change has stalled, 4 nothing has continued one for five minutes.")]
 pub(crate) struct Restart {
     /// Secrets, ConfigMaps, or the ExternalSecrets that write them; with -A or -l, every Secret by default
     #[arg(value_name = "secret/NAME", required_unless_present_any = ["all_namespaces", "selector", "status"])]

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use coffer_restart::{Action, Change, Phase, Report, Step};
 use coffer_types::terminal::{Paint, columns, printable};
 
+/// What the terminal calls a change or a workload that needs a person. JSON tells the causes apart.
+const STALLED: &str = "stalled";
+
 fn steps(reports: &[Report]) -> impl Iterator<Item = (&str, &Step)> {
     reports.iter().flat_map(|report| report.workloads.iter().map(|step| (report.namespace.as_str(), step)))
 }
@@ -47,12 +50,12 @@ pub(crate) fn names(reports: &[Report], with_namespace: bool) -> String {
 /// Formats each change whose restarts are under way, with its workloads and the command that continues it.
 pub(crate) fn changes(changes: &[Change], with_namespace: bool, paint: Paint) -> String {
     let block = |change: &Change| {
-        let phase = change.phase.name();
-        let phase = if change.phase.needs_person() { paint.red(phase) } else { phase.to_owned() };
+        let phase =
+            if change.phase.needs_person() { paint.red(STALLED) } else { change.phase.name().to_owned() };
         let rows = change
             .workloads
             .iter()
-            .map(|it| [&it.name, it.phase.name(), &it.message].map(printable).to_vec());
+            .map(|it| [&it.name, phase_label(it.phase), &it.message].map(printable).to_vec());
         let mut text = format!("{}, changed at {}: {phase}\n", name(change, with_namespace), change.since);
         text += &columns(&Vec::from_iter(rows), "  ");
         let lead = match change.phase {
@@ -76,6 +79,14 @@ pub(crate) fn name(change: &Change, with_namespace: bool) -> String {
     printable(&format!("{prefix}{}", change.input))
 }
 
+/// A workload that has failed keeps that word, because it is the one to repair.
+fn phase_label(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Blocked | Phase::Halted => STALLED,
+        other => other.name(),
+    }
+}
+
 fn label(action: Action) -> &'static str {
     match action {
         Action::Restarted => "restarted",
@@ -84,7 +95,7 @@ fn label(action: Action) -> &'static str {
         Action::NotNeeded => "not needed",
         Action::Unknown => "unknown",
         Action::Manual => "manual",
-        Action::Blocked => "blocked",
+        Action::Blocked => STALLED,
         Action::Failed => "failed",
     }
 }

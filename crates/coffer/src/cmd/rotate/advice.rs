@@ -86,7 +86,7 @@ fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<
                 Some(_) => format!("go back with: {}\n  or ", subject.rotate("--undo --wait")),
                 None => String::new(),
             };
-            Failure::problem("the rotation has halted").next(format!(
+            Failure::problem("the rotation has stalled").next(format!(
                 "{undo}repair the workload, and go on with: {restart}\n  \
                  if it fails for another reason, add: --exclude KIND/NAME\n  \
                  if it uses a copy, name that Secret and its namespace instead"

@@ -18,7 +18,7 @@ use crate::flags::go_duration;
     leases of VaultDynamicSecret, Grafana tokens and GitLab deploy tokens. For a value in a\n\
     store, change it there first, and revoke the old one yourself after --wait has succeeded.\n\n\
     Exit codes: 0 the new value is delivered, with --wait nobody holds an earlier one, and with --status\n\
-    the Rotation is ready; 1 the rotation has halted or is unfinished; 4 there was no new value, or\n\
+    the Rotation is ready; 1 the rotation has stalled or is unfinished; 4 there was no new value, or\n\
     --status has found no operator; 124 timed out.")]
 pub(crate) struct Rotate {
     /// The ExternalSecret, or secret/NAME for the one that writes this Secret

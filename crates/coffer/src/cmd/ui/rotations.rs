@@ -26,7 +26,6 @@ impl<'a> Row<'a> {
         let Item { metadata, status, .. } = item;
         let badge = match item.state {
             State::Stalled if item.overdue => Tone::Stale.badge("overdue"),
-            State::Stalled if status.is_halted() => Tone::Stale.badge("halted"),
             State::Stalled if status.is_explained_by_owner() => Tone::Stale.badge("failing"),
             State::Stalled => Tone::Stale.badge("stalled"),
             State::Unknown => Tone::Unknown.badge("unknown"),

@@ -157,6 +157,7 @@ pub(super) fn the_status_names_the_command_that_goes_on(ns: &Namespace<'_>) {
 
     ns.remove("a");
     let output = status();
+    assert!(output.stdout.contains(": stalled\n") && !output.stdout.contains("halted"), "{output:?}");
     let (_, fix) = output.stdout.trim_end().split_once("go on with: ").expect(&output.stdout);
     assert_eq!((output.code, fix), (1, "coffer restart -n status secret/db --exclude Deployment/a --wait"));
 

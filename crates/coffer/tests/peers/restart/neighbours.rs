@@ -187,7 +187,7 @@ fn only_evidence_about_its_credential_holds_a_rotation() {
     let trace = run(crate::quiet()
         .args(["trace", "secret/db", "-n", "reader"])
         .env("KUBECONFIG", &reader.kubeconfig));
-    assert!(trace.code == 1 && trace.stdout.contains("rotation stuck"), "{}", trace.stdout);
+    assert!(trace.code == 1 && trace.stdout.contains("rotation stalled"), "{}", trace.stdout);
 
     operator.kill();
     let _operator = install(&cluster, "shop,limited", true, &home);

@@ -199,7 +199,7 @@ fn a_rotation(ns: &Namespace<'_>) {
     ns.kubectl("delete deployment/web pod/web --force");
     record("retiring", true);
     for line in ["trace db", "trace --all"] {
-        ns.expect(line, 1, &["rotation stuck: retiring; the obstacle", "es/db --status"]);
+        ns.expect(line, 1, &["rotation stalled: retiring; the obstacle", "es/db --status"]);
     }
     await_flagged(&monitor, &["db stale"]);
     record("finished", false);
@@ -253,8 +253,8 @@ fn a_restart(ns: &Namespace<'_>) {
     ns.status("pod/new", json!({"containerStatuses": [crashing]}));
     observe("first", 2);
 
-    until("the halt", || ns.run("trace db").stdout.contains("\n\n✗ restart halted").then_some(()));
+    until("the halt", || ns.run("trace db").stdout.contains("\n\n✗ restart stalled").then_some(()));
     let text = ns.expect("trace db", 1, &["--status", "its restart is on hold"]);
     assert!(!text.contains("restart it"), "{text}");
-    ns.expect("trace --all", 1, &["✗ kube-system/db: restart halted"]);
+    ns.expect("trace --all", 1, &["✗ kube-system/db: restart stalled"]);
 }

@@ -183,7 +183,7 @@ pub(super) const SETTINGS: &[Name] = &[
         kinds: &[Kind::Secret, Kind::ConfigMap],
         syntax: Some(&values::SWITCH),
         location: "Secret, ConfigMap",
-        description: "Its workloads [restart together](../rotation/restarts.md#restart-all-at-once), and no failure halts them.",
+        description: "Its workloads [restart together](../rotation/restarts.md#restart-all-at-once), and no failure stops them.",
         ..SETTING
     },
     Name {

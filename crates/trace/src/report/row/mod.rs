@@ -377,7 +377,7 @@ impl ListedSecret {
                 if is_stuck && !options.mode().waits() { Severity::Problem } else { Severity::Warning };
             let kind = if is_stuck { FindingKind::StuckChange } else { FindingKind::Other };
             self.add_with_certainty(
-                Finding { standing: change.standing, ..Finding::new(severity, kind, change.title) },
+                Finding { standing: change.standing, ..Finding::new(severity, kind, change.kind.label()) },
                 true,
             );
         }

@@ -1,6 +1,9 @@
 //! Keeps each record in a Secret. Every write is conditional, which serializes commands and the controller.
 //!
 //! A caller who may not write a record works on a copy in memory, until somebody else changes the stored one.
+//!
+//! The Secret is `coffer-restart`, of the type `coffer.dev/restart-record`. Its key `record` has the attempts, and a
+//! 64-bit HMAC-SHA-256 of the last eight values of each key under the random `key`.
 
 use std::collections::HashMap;
 

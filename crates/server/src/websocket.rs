@@ -1,6 +1,12 @@
 //! The server's side of a WebSocket that only sends, as a watch does.
 //!
 //! The handshake has the rules of `golang.org/x/net/websocket`, which kube-apiserver uses.
+//!
+//! | Case | Upstream | Coffer |
+//! |---|---|---|
+//! | a message from the client | is discarded | ends the watch if it has over 64 KiB |
+//! | a rejection | is plain text | is a Status |
+//! | a token beside other credentials | counts as a subprotocol | is never passed on |
 
 use std::pin::pin;
 use std::sync::Arc;

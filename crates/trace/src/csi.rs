@@ -1,6 +1,10 @@
 //! The values that the Secrets Store CSI driver mounts, which pass through no Secret.
 //!
 //! Versions are compared but never reported, because some providers use a digest of the value.
+//!
+//! For each class that a traced workload mounts, the versions that the driver reports for all pods of the namespace are
+//! compared. Different versions are stale. Equal ones are unknown, because the store is not read, or current with
+//! `--skip-source`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

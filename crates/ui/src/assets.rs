@@ -1,4 +1,15 @@
 //! The embedded pages. They contain no data, so they need no token.
+//!
+//! - The header names the kubeconfig's context and the report's age, and the chosen namespace stays when the page
+//!   changes. A warning appears while no operator runs, or if the user may not find that out.
+//! - Each node of the diagram says whether it has the current value. One that does not work has a second badge for its
+//!   health, so a pod can be *failing* and *current*. A pod that is known to be stale has no badge for its health, but
+//!   the overview counts it if it fails.
+//! - Red is reserved for what is broken, so that a workload that has failed stands out from those that only have the
+//!   old value.
+//! - Each generation of a credential is a bar from its delivery to its retirement, and a ring marks the next rotation.
+//!   Each credential has its own scale, and short generations are widened. The bars cover the last 8 generations and
+//!   every valid one, and *History* has the times of the last 20.
 
 use coffer_runtime::serve::{Reply, reply};
 use http::StatusCode;

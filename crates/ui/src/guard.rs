@@ -1,4 +1,11 @@
 //! Decides which requests are served, and sets the headers that confine the pages.
+//!
+//! - Every report needs the token, 128 random bits that are valid until the process ends. The page removes it from the
+//!   address bar, keeps it in the local storage of that port, and sends it in a header. There is no cookie.
+//! - Other `Host` and `Origin` values, methods other than GET, and more than 64 KiB of headers are rejected. The
+//!   console serves 256 connections at once.
+//! - The Content Security Policy allows only the embedded files, and forbids inline code, frames and the parsing of
+//!   markup from strings. Nothing is cached.
 
 use std::io;
 use std::net::SocketAddr;

@@ -3,6 +3,17 @@
 //! The expressions of one [`ExpressionSet`], such as a policy's validations, share a cost budget. A policy's
 //! variables are evaluated lazily, at most once for each set, and their cost is charged to that set. A set and its
 //! variables together may use only as much memory as a single evaluation.
+//!
+//! Expressions have kube-apiserver's limits on cost. Coffer adds these, which bound their time and memory:
+//!
+//! - values that an expression and its variables create: 12 MiB.
+//! - value nodes that an expression compares, reads or copies: 2,000,000; above 50,000 nodes, the expression's cost is
+//!   at least half their number.
+//! - compiled regular expressions of one expression or evaluation: 12 MiB; each counts as 16 KiB, 128 KiB or 1 MiB.
+//! - nesting depth of a value or a type: 512.
+//!
+//! Expressions that reach a binding's cost limit of 10,000,000 occupy a thread for a few tenths of a second. The server
+//! checks the request's deadline only between bindings and between mutations.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

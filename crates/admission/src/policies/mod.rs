@@ -6,6 +6,16 @@
 //! For each request, [`source`] finds the matching policies and bindings, and [`params`] loads their parameters.
 //! [`mutator`] and [`validator`] evaluate one policy. [`mutating`] and [`validating`] are the plugins, which run
 //! all policies and combine the results.
+//!
+//! # Minor differences from kube-apiserver
+//!
+//! `docs/reference/admission.md` has the others.
+//!
+//! - Variables that depend on each other in a cycle are an error. Upstream's evaluation never ends.
+//! - `null` and nested map literals in a mutation are converted as JSON. Upstream fails to convert some.
+//! - An `authorizer` check that calls an authorization webhook waits for the webhook's own timeout, even beyond the
+//!   request's deadline. Upstream waits until the deadline.
+//! - The warnings in `status.typeChecking` have at most 128 KiB.
 
 pub mod checks;
 mod metrics;

@@ -1,4 +1,6 @@
 //! A short-lived cache of the users that tokens belong to.
+//!
+//! It holds at most 4,096 tokens.
 
 use std::collections::HashMap;
 use std::sync::Arc;

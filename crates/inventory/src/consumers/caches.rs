@@ -1,6 +1,9 @@
 //! Tracks, across the attempts of a wait, the nodes that may cache an immutable predecessor of an object. Pure.
 //!
 //! A kubelet stops watching an immutable object, and gives its copy to new pods until none of its pods uses that name.
+//!
+//! Without `--verify`, a trace detects that only while the new object is immutable and an older pod remains, or if a
+//! running wait has seen that state or the replacement.
 
 use std::collections::{BTreeSet, HashMap};
 

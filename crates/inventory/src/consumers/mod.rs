@@ -1,4 +1,32 @@
 //! Decides which value each use by a pod holds. Pure, except for `verify`.
+//!
+//! `docs/reference/trace-rules.md` has the rule for each kind of use. These rules complete it:
+//!
+//! - A `subPath` of `.` mounts the whole volume, and counts as that.
+//! - A `subPath` mount is presumed current if its pod has waited for the Secret to be created.
+//! - A key does not count as used if a later projected source or `envFrom` entry overrides it, or if its volume has one
+//!   mount and its file is under another. An overview does not read those later sources. A use that receives no key is
+//!   *unused*.
+//! - Files are not presumed current on a lost node, in a terminating pod or after a recent `FailedMount` event.
+//! - A Secret that does not exist is only a warning if every use is optional and no ExternalSecret writes it.
+//! - A command of `coffer run` is current if the version in its Lease has the present values. Once the history has
+//!   ended, it is evaluated like a container.
+//!
+//! The evidence, best first:
+//!
+//! - **exec**, with `--verify`: the value in the container.
+//! - **node report**, on Coffer's node: the version that was delivered.
+//! - **history**, until etcd is compacted; at most 10 versions: which keys changed, and whether they changed back.
+//! - **restart record, reported as history**, for the objects that restarts have compared: the same, without a time
+//!   limit.
+//! - **operator record**, after Coffer's operator updates the Secret: when each key changed.
+//! - **`managedFields`**, unless they were removed: when the key's manager last wrote anything, including a label.
+//!
+//! A wait with `--old-value-file` does not use the restart record, because that lacks a value which came and went while
+//! no restarter ran.
+//!
+//! Server-side apply can erase the time of a change from `managedFields`. If someone rotates a key by hand and a
+//! pipeline then applies the same value, the key can return to the pipeline's manager, which keeps its older time.
 
 pub mod caches;
 mod consumer;

@@ -1,6 +1,9 @@
 //! Reads a container's variables and files through exec, and compares them in memory.
 //!
 //! Only `cat` is run, without a shell. No value is sent to the container, and none of its output is reported.
+//!
+//! A container's environment takes one exec, and each file another. A trace runs 8 at a time, each for at most 30 s and
+//! 4 MiB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,19 @@
 //! The credentials inside a longer text, such as a URL, a connection string or a configuration file. Pure.
 //!
 //! `find` builds on this to classify all values of a Secret, with the names of `kind` and the times of `validity`.
+//!
+//! These credentials inside a value are searched for alone:
+//!
+//! - the passwords of URLs and of `USER:PASSWORD@`;
+//! - a token in a URL, as in `https://TOKEN@host`, if it has at least 16 bytes and a digit;
+//! - what `=` or `:` assigns to a name that ends in `pass`, `password`, `pwd`, `secret`, `token`, `credentials`,
+//!   `api_key`, `access_key`, `account_key`, `secret_key` or `private_key`, as in JSON, YAML and `.env` files;
+//! - XML elements of those names;
+//! - the password in a Docker `auth` or a `Basic` header;
+//! - a private key in PEM without headers;
+//! - the word after `password`, `requirepass` or `masterauth`.
+//!
+//! Up to 32 logins and 32 assignments are taken from one value, and those that look like an absolute path are skipped.
 
 pub mod assignment;
 pub mod escapes;

@@ -5,6 +5,8 @@
 //! | less than 10 s | none, since short delays are normal when many pods start together | at 10 s |
 //! | less than the mount's deadline | the pod's condition names the slow request | after the same time again, but no later than the deadline |
 //! | longer | a `FailedMount` event as well | after the same time again, but within 5 min |
+//!
+//! The mount's deadline is 2 min 3 s. Under the kubelet, the mount instead fails after 1 s, repeatedly.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! The state machine in [`table`] decides when a watch starts and stops, and this file carries that out. A value is
 //! served for as long as a pod refers to it, even while its watch is broken.
+//!
+//! Under `Watch`, the kubelet sends only the watch, and none for an immutable object. The node also sends one GET
+//! of each object's metadata per `syncFrequency`, however many pods use it, to notice a missed event or an immutable
+//! object that was created again.
 
 mod fetch;
 pub mod table;

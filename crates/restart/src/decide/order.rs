@@ -10,6 +10,9 @@
 //! | is trying the same change or is about to, and `max_parallel` is reached | waits for its turn |
 //! | can try a value without downtime, for which this one would stop all its pods | waits for that one |
 //! | has abandoned such a value | halted |
+//!
+//! A failed workload tries a correction first. Then come the lower waves, and within a wave the rolling workloads. A
+//! workload with downtime does not wait for a rolling one that is stalled, outside its window or in a long cooldown.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,15 @@
 //! Serves authorized requests. Each verb has its own file, and the same code serves every resource.
+//!
+//! # Minor differences from kube-apiserver
+//!
+//! `docs/reference/api-server.md` has the others.
+//!
+//! | Case | Upstream | Coffer |
+//! |---|---|---|
+//! | table of `StorageClass` objects | marks the default class | no mark |
+//! | eviction with invalid options | charges the budget | rejects it first |
+//! | eviction with a precondition | may ignore it | honors it |
+//! | eviction whose budget was deleted | can return that 404 | 429 |
 
 mod answer;
 mod applying;

@@ -3,6 +3,9 @@
 //!
 //! Each is built at its first request, and kept until one of its resources changes. Version 2 is assembled from one
 //! part for each CRD, so a change rebuilds only that part.
+//!
+//! Compared with kube-apiserver's, the documents lack most descriptions, unions, `shardSelector`, `watch/` paths, two
+//! defaults and four enums.
 
 mod custom;
 mod descriptions;

@@ -3,6 +3,8 @@
 //! A silent client holds a socket until its handshake times out. The number of such connections is limited, and at
 //! the limit the oldest is cut off for the newest. A real client finishes its handshake within milliseconds, and so
 //! never waits behind silent ones.
+//!
+//! The limit is 1,024 connections, for 10 s each. kube-apiserver is limited only by its file descriptors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! A broken watch is resumed where it ended. The objects are listed again only if the store has compacted the
 //! missed changes, or no longer matches the cache.
+//!
+//! Only in those two cases do the cache's own watches end. kube-apiserver rebuilds its cache and ends all watches
+//! whenever its watch on the store fails.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! The recent changes of a resource, from which a watch can start in the past and a list can be served at an earlier
 //! revision.
+//!
+//! As upstream, it has up to 102,400 changes. Unlike upstream, it also has at most 64 MiB for each resource, and about
+//! 4 MiB are queued for each watcher.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};

@@ -2,6 +2,16 @@
 //!
 //! A script with an unset variable writes an empty value, and `vault kv put` drops the keys that it does not name.
 //! Every pod can be current with that, and a revocation would then close the way back.
+//!
+//! With an old value, the result is therefore unknown if a key of the Secret or of a tracked copy:
+//!
+//! - has become empty, or a placeholder such as `null` or `${NAME}`;
+//! - has lost a credential inside it, as in `postgres://app:@db`;
+//! - has gained quotes or white space around it, as from `echo` without `-n`;
+//! - was removed although a workload would take it.
+//!
+//! The earlier keys come from the history and from the wait itself. Without those, only an empty key that is named like
+//! a credential, and a URL with an empty password, are noticed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Authorization by a remote service that evaluates SubjectAccessReviews.
+//!
+//! Each webhook caches at most 8,192 decisions.
 
 mod metrics;
 mod spec;

@@ -2,6 +2,25 @@
 //!
 //! A value's format counts first: PEM, a kubeconfig, a JWT or a password hash. Then the name of its key decides. Any
 //! other text is searched for the credentials inside it, and a single random word counts as a token.
+//!
+//! Whether a value counts:
+//!
+//! - **A private key in PEM, also inside a file or in base64.** Yes. With its certificate, the two are one credential.
+//! - **A certificate without its key.** Only in `tls.crt`.
+//! - **A kubeconfig.** Each certificate, token and password of its users.
+//! - **A JWT, a password hash, the URL of an incoming webhook, or a keystore.** Yes.
+//! - **A value whose key suggests a credential, such as `db-password` or `API_KEY`.** Unless it is empty, a switch, a
+//!   path, a placeholder or a public key.
+//! - **A URL, a connection string, a configuration file or a script.** Each literal that is assigned to a name such as
+//!   `password`, or is the password of a URL. Also passwords in SQL, PHP constants, `.netrc`, `.pgpass`, PgBouncer's
+//!   list of users, `mysql -p`, `curl -u` and `--password`. Comments do not count.
+//! - **A random word of at least 20 characters.** Unless its key names an ID, a user, an address or the like.
+//! - **Any other word.** Only in a Secret without another credential that has a deadline or is the target of an
+//!   ExternalSecret.
+//!
+//! One value can have 31 credentials, 256 PEM blocks, a JWT of 64 KiB and a kubeconfig of 256 KiB. Further credentials,
+//! a longer JWT and a longer kubeconfig make the expiry unknown. Only the first 1,024 settings of a file whose names
+//! suggest a credential are examined.
 
 mod statements;
 #[cfg(test)]

@@ -1,4 +1,10 @@
 //! Joins the places of one credential, and decides whether a person has to act. Pure. Times are Unix seconds.
+//!
+//! Of several copies, the oldest gives the age. A credential is possibly older than a limit if nothing dates it, if its
+//! store was not read, or if its Secret is older and only `atLeast` applies.
+//!
+//! A credential is not expiring if the operator replaces it before that time. If a controller or a store renews it, and
+//! its whole lifetime is within `--expires-within`, it counts only in its last quarter.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,6 +3,22 @@
 //! `index` finds the objects that concern a Secret, `status` evaluates them, `state` decides when, and `metrics`
 //! exports the results. Only this file and `births` do I/O. The monitor writes nothing, and reduces each Secret as it
 //! arrives to an outline with keyed fingerprints, which `history` compares.
+//!
+//! # Rules and limits
+//!
+//! - A change shows within about a second, or a second for each thousand pods that share the Secret. A kind that is not
+//!   installed is looked for every 30 s.
+//! - The monitor keeps the last 8 values of each key, and only while it runs. A return to a value that it no longer has
+//!   counts as a change.
+//! - It notices that a key was removed, an optional Secret was deleted, or an immutable Secret was replaced. It loses
+//!   those events when it restarts, and the affected pods can then count as possibly stale or current.
+//! - Where Coffer restarts workloads, the monitor uses their record, which has earlier comparisons and the workloads
+//!   that wait for their turn. A queued restart is `inProgress` for at most a day after the last write of the record,
+//!   because an interrupted `coffer restart` leaves its queue behind.
+//! - It presumes that no later object in `envFrom` overrides a changed key.
+//! - It evaluates the credentials of each Secret by themselves, and their series can be five minutes late.
+//! - Each namespace has at most 16 series, and each Secret that needs attention has at most 14.
+//! - Of an Ingress's annotations, it reads only the well-known ones of NGINX and HAProxy.
 
 mod births;
 mod history;

@@ -1,4 +1,15 @@
 //! The verdict on one Secret from the lists alone, as a row of a [`Listing`]. Pure.
+//!
+//! - An expired JWT or kubeconfig is a problem, but holds no wait.
+//! - A certificate whose whole lifetime is within `--expires-within` counts only in its last quarter.
+//! - A missing Secret is no problem if only a workload without replicas names it, or if it is a pull Secret and no pull
+//!   has failed.
+//! - No history is read, so a pod that is older than a write is only possibly stale, unless the record of restarts has
+//!   compared its values.
+//! - A mirror is possibly stale if a key of its source may have changed after the mirror's. That needs the source in
+//!   the same listing.
+//! - In a Secret that an ExternalSecret merges into, a removed key that the spec names is noticed. Any other change may
+//!   be another writer's, so the row only says that the values were not checked.
 
 mod pods;
 

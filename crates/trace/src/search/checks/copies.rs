@@ -3,6 +3,18 @@
 //! The pass has compared the copy's values with the Secret's: a copy with an old value is stale already. In a wait, a
 //! Secret or ConfigMap is then traced like the Secret itself, so that its stale or failing pods count too, even after
 //! the copy has been corrected or deleted. The verdict can only get worse here.
+//!
+//! A copy stays tracked after it has lost the old value or was deleted, because its pods keep that value. The wait
+//! continues while another object requires, writes or names a deleted copy. An edited Secret in which no trace has seen
+//! the value does not prolong a wait, and is named as not checked.
+//!
+//! A strict wait, with `--old-value-file`, adds these rules:
+//!
+//! - It reads the store of every copy, because a rollback there would bring the value back. What a PushSecret has
+//!   written is read only through such a copy.
+//! - Each key that had the old value must have a current value, or be removed.
+//! - A workload with a literal copy must have only healthy pods.
+//! - A ConfigMap that no pod uses is unknown, because programs that read it through the API are not traced.
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::external::External;

@@ -2,6 +2,11 @@
 //!
 //! A container that has the value is stale, wherever it got it. One that cannot be read counts only if it uses the
 //! traced Secret or a copy. A workload that names that Secret in `coffer.dev/ignored-secrets` may keep its old values.
+//!
+//! A wait does not pass after a failed exec if the pod is older than the last change of the traced or copied Secret
+//! that it uses, because the entrypoint may have kept the value. A strict wait does not pass after a denied read
+//! either. Any other container that cannot be read passes, such as one without `cat`. If that change has left no time,
+//! a strict wait needs a restart or an acknowledgement of each such workload that it has not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,32 @@
 //! Joins the evidence about copies into one item for each object, and follows copies of copies.
+//!
+//! A *declared copy* is one that an annotation or another object connects with the Secret, so it is found without the
+//! old value.
+//!
+//! - **A mirror.** Found by the annotations of reflector and kubernetes-replicator. Current when it has every value of
+//!   its source under the same key.
+//! - **The target of an ExternalSecret with the `kubernetes` provider.** Found by the store's `remoteNamespace` and the
+//!   remote key. Current when it has the values that it reads.
+//! - **A PushSecret.** Found by its selector, or its receipt for a push of the Secret or a copy. Current when it is
+//!   ready, still selects the Secret, replaces values, and has pushed since the Secret's last write.
+//! - **A Secret that receives a pushed value.** Found by the PushSecret's status, and the ExternalSecrets that read
+//!   that remote key. Current when it has the pushed values.
+//! - **A Secret with the same remote key.** Found by ExternalSecrets that name the key, or `find` it by path or name.
+//!   Current when it has its store's values.
+//! - **The annotation of `kubectl apply`, and Helm releases up to 64 MiB.** Found by the manifest of the Secret.
+//!   Current when it has no old value; otherwise a warning.
+//!
+//! Further rules:
+//!
+//! - Outside a wait, a declared copy that does not exist is never stale. It is left out if no ExternalSecret has synced
+//!   it, and is otherwise unknown, because a pod may still have an earlier value.
+//! - A target that lacks a value although it was refreshed after the change is unknown, because its template may
+//!   transform the value or its store may lead to another cluster.
+//! - A rotation ignores a mere claim of another namespace. A trace may not know the earlier value, so it lists every
+//!   declared copy.
+//! - Two stores count as the same if their settings differ only in credentials.
+//! - A trace of a mirror, or of a target of the `kubernetes` provider, also compares the source Secret with its
+//!   external store.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,9 @@
 //! The pods that were deleted by force. They leave the API at once, but their containers can run until the end of
 //! their grace period. Only the event of the deletion shows that, so a wait replays the events of pods.
+//!
+//! A strict wait lasts until the end of that period if the pod had an old value in its spec, or used the Secret or a
+//! tracked copy. kube-apiserver keeps the watch events of deletions for at least 75 s, so a wait that starts later can
+//! miss one.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;

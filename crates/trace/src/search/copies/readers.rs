@@ -1,4 +1,15 @@
 //! The pods that read a Secret's remote keys themselves, through an agent, a webhook or the Secrets Store CSI driver.
+//!
+//! A strict wait finds the pods that name the remote key's whole path in an annotation, a literal variable or an
+//! argument, or that mount a `SecretProviderClass` which names it. If such a pod was created before the Secret's last
+//! change, it holds the wait until it is replaced or its workload is acknowledged. The same applies to the remote keys
+//! of the Secret's copies.
+//!
+//! - Only the keys that an ExternalSecret or a PushSecret names now are searched for, and a version that a pod pins is
+//!   not compared.
+//! - For a pushed key, the time is that of the first push that the wait has seen after the change.
+//! - For Vault and OpenBao, the path includes the mount, as in `secret/data/db` or `secret/db`. In other stores, only a
+//!   key with a `/` counts. The results of a `find` are not matched.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

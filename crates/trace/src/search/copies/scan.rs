@@ -1,5 +1,14 @@
 //! Reads every Secret, ConfigMap, pod spec and kind with settings, one object at a time, and keeps the names of those
 //! that contain a value.
+//!
+//! All values are searched for in the data of Secrets and ConfigMaps, in the literal variables, arguments, probes,
+//! hooks and annotations of pods and their templates, and in the annotations of Ingresses, Services, Namespaces,
+//! service accounts, persistent volumes and storage classes. Old values are searched for in the whole spec, the labels
+//! and the annotations of these objects.
+//!
+//! Coffer's own Secrets, which have the label `coffer.dev/internal`, are searched only with `--value-file`, and the
+//! companion of a rotation does not count as a copy. An old value in an object's status or in the annotation of
+//! `kubectl apply` usually gives only a warning, because no controller acts on it.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

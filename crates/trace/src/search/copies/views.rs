@@ -1,4 +1,11 @@
 //! What a text says once its encodings are undone. Pure.
+//!
+//! A value is found anywhere inside another, also if that is indented, gzipped, or quoted for a shell or for SQL. Up to
+//! three layers of base64, percent-encoding and the escapes of JSON, YAML and XML are undone. Inner escapes are undone
+//! line by line, so they can hide a value of several lines.
+//!
+//! At most 16 MiB of each object, or of each top-level field of a custom resource, are unpacked, and 256 MiB of inner
+//! layers are decoded. An object that has more is named as not checked, and a wait needs an acknowledgement for it.
 
 use std::io::Read as _;
 

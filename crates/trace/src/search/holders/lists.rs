@@ -1,4 +1,7 @@
 //! The requests of the search: discovery, one list for each kind, and the schemas of the kinds with a candidate.
+//!
+//! The search leaves out kinds that are computed for their caller, such as metrics and OpenShift's `projectrequests`,
+//! and Calico's tiered policies.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

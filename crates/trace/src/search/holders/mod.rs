@@ -4,6 +4,19 @@
 //! `lists` makes the requests. `fields`, `arguments` and `rbac` interpret the objects, with the special cases of
 //! `table`. `mentions` finds vaguer references, and `literals` values instead of names.
 //! `unchecked` reports the objects that may hold the value.
+//!
+//! A field or annotation of a custom resource matches if its value is the Secret's `NAME` or `NAMESPACE/NAME`, or has
+//! the word "secret" and `NAMESPACE/NAME`, as in `${secrets:NAMESPACE/NAME:KEY}`. A name without its namespace inside a
+//! longer text is found only with `--old-value-file`, and beside the word "secret" or "credential". At most 10,000
+//! matching strings of one object are examined.
+//!
+//! The confidence of a match:
+//!
+//! - **certain.** The reference states `kind: Secret`, the object is the owner, or the table has the field.
+//! - **likely.** The name says so, as in `secretRef` or `--secret-name`; the schema's description confirms a weaker
+//!   name; or RBAC or a convention connects them.
+//! - **possible.** There is only a weak name such as `credentials`, the shape `{name, key}`, a description, or a part
+//!   of a longer text; or the Secret can be in any namespace.
 
 mod arguments;
 mod fields;

@@ -1,4 +1,17 @@
 //! The values that are searched for, and how they are recognized inside other values. Pure.
+//!
+//! If another object has a key that ends in `password`, `pwd`, `secret`, `token` or `key`, and the traced Secret
+//! contains its value, as inside a URL, that key counts as a copy. `coffer_inventory::credentials` lists the
+//! credentials inside a value that are also searched for alone.
+//!
+//! A key that ends in an entry of the table's `publicKeys` is not searched for, unless a word of it starts with `pass`,
+//! `secret`, `token` or `conn`. A report's last line names the keys whose values are too short or plain, and the public
+//! ones that have changed.
+//!
+//! A value from a file is also searched for without white space, quotes, `NAME=`, base64 or percent-encoding, and is
+//! taken out of the JSON that the commands of AWS and Azure print. Of a text with unnamed fields, such as
+//! `Bearer TOKEN`, only the last field is searched for alone. In a configuration file, every recognized credential
+//! counts as old. Up to 256 others are found by comparing the file with the Secret, and the rest are missed.
 
 mod index;
 mod moves;

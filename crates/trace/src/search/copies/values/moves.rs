@@ -1,4 +1,8 @@
 //! Whether a replaced value has moved to another key of its Secret on purpose, or was left behind there. Pure.
+//!
+//! A replaced credential that another key of the same Secret still has is an old value there, so the Secret itself
+//! holds a rotation. That does not apply if it has taken the place of another value, or if the name of that key has the
+//! word `previous`, `prev` or `old`.
 
 use coffer_inventory::words::{self, names_credential};
 use coffer_providers::contract::SecretMap;

@@ -15,8 +15,8 @@ from databases import MANAGER
 from isolation_site import KEYS, POD_TOKEN, PROXY_PORT, TOKENS, VERSIONS, Client, Site, bao, received
 from processes import until
 
-# The last release without isolation.
-EARLIER = "coffer-12a8b946"
+# The last release that trusts every namespace by default.
+EARLIER = "coffer-23e8d210"
 TRUSTED = {"trustedNamespaces": ["*"]}
 ISOLATED = {"loginCheckHosts": ["listed.test"]}
 POD_LOGIN = {"kubernetes": {"mountPath": "kubernetes", "role": "app"}}
@@ -100,13 +100,14 @@ def upgrade(site: Site, team: Client) -> None:
     site.operator.close()
     before = team.send("GET", "Secret")["items"]
     earlier = refreshes()
+    earlier_events = team.send("GET", "Event")["items"]
     site.start_operator(TRUSTED)
     until("a refresh of each", lambda: not refreshes() & earlier)
     assert team.send("GET", "Secret")["items"] == before
     for name in stores:
         team.reports(name, "only while its namespace is trusted")
         team.send("DELETE", "ExternalSecret", name)
-    events = team.send("GET", "Event")["items"]
+    events = [it for it in team.send("GET", "Event")["items"] if it not in earlier_events]
     assert [it["count"] for it in events if it["reason"] == "ReliesOnTrust"] == [1, 1, 1]
 
 

@@ -155,7 +155,7 @@ class Site(ExitStack):
         self.operator.close()
         values = {"rotations": {"namespaces": ["*"]}, "leaderElect": False} | values
         flags = re.findall(r"--(?:trusted-namespaces|login-check-hosts)=[\w.,*-]*", render("operator", values))
-        # An earlier release has neither flag.
+        # The earlier release runs with its defaults.
         flags = flags if binary == COFFER else []
         flags += ["--rotation-namespaces=*", "--rotation-settling-time=1s", "--metrics-addr=0", "--live-addr=0"]
         flags.append(f"--kubeconfig={roles.install('operator', 'default', values)}")

@@ -74,19 +74,13 @@ pub(crate) fn authorization(bindings: NonZeroU32) -> anyhow::Result<()> {
 /// Values on their way to and from storage beside the code of kube-apiserver, against their targets.
 pub(crate) fn transform() -> anyhow::Result<()> {
     install(&["kms", "transform"])?;
-    run(cargo()
-        .args(["bench", "--profile=release", "--package", "coffer", "--features", "peers"])
-        .args(["--bench", "transform", "--", "transform"])
-        .env("COFFER_PEERS", cache()?))
+    measure_library(&["--bench", "transform", "--", "transform"])
 }
 
 /// CEL beside the environment of kube-apiserver against its targets, and hostile expressions against limits.
 pub(crate) fn cel() -> anyhow::Result<()> {
     install(&["cel"])?;
-    run(cargo()
-        .args(["bench", "--profile=release", "--package", "coffer-lang", "--features", "peers"])
-        .args(["--bench", "cel", "--bench", "hostile", "--", "cel"])
-        .env("COFFER_PEERS", cache()?))
+    measure_library(&["--bench", "cel", "--bench", "hostile", "--", "cel"])
 }
 
 /// A snapshot's audit beside etcdutl.
@@ -113,6 +107,20 @@ fn measure_process(name: &str, sizes: &[NonZeroU32]) -> anyhow::Result<()> {
         .args(["test", "--workspace", "--all-features", "--bench", name, "--", name])
         .args(sizes.iter().map(ToString::to_string))
         .env(BINARY, binary()?)
+        .env("COFFER_PEERS", cache()?))
+}
+
+/// Runs benchmarks that measure their own process. Selecting the whole workspace gives the dependencies the features
+/// that they have in the release build, so they are not compiled again.
+pub(crate) fn measure_library(arguments: &[&str]) -> anyhow::Result<()> {
+    run(cargo()
+        .args([
+            "bench",
+            "--profile=release",
+            "--workspace",
+            "--features=coffer-lang/peers,coffer-server/peers",
+        ])
+        .args(arguments)
         .env("COFFER_PEERS", cache()?))
 }
 

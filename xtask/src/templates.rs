@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::peers::{cache, cargo, install, root, run};
+use crate::peers::{cache, install, root, run};
 use crate::test;
 
 /// Rewrites the golden files and tests against them.
@@ -16,7 +16,5 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
 /// Times both engines.
 pub(crate) fn bench() -> anyhow::Result<()> {
     install(&["templates"])?;
-    run(cargo()
-        .args(["bench", "--profile=release", "--package", "coffer-template", "--bench", "render"])
-        .env("COFFER_PEERS", cache()?))
+    crate::bench::measure_library(&["--bench", "render"])
 }

@@ -1,4 +1,7 @@
 //! Performs the actions of controllers.
+//!
+//! The garbage collector and the namespace controller delete as upstream's service accounts, so admission can deny
+//! that.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Gives every active namespace a ConfigMap with the CA with which pods verify the server.
+//!
+//! If `kube-system/kube-root-ca.crt` is missing or does not verify the server, the certificates of `--client-ca-file`
+//! are published, or else those of `--tls-cert-file`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,12 @@
 //! What a proposal would do to the workloads that read the Secret. Pure.
+//!
+//! | Finding | Exit code |
+//! |---|---|
+//! | A container reads the password, but not the user name. | 1, or 0 for a finished Job |
+//! | A database server reads the password. | 1 |
+//! | A pod has no workload, and the old password ends at once. | 1 |
+//! | A workload stops its only pod to restart. | 0 |
+//! | An object has a copy of the password, or refers to the Secret. | 0 |
 
 use coffer_resolver::login_keys::{Consumer, Container, LoginKeys, Outputs, PasswordOnly};
 use coffer_resolver::spec::ExternalSecret;

@@ -1,4 +1,11 @@
 //! Chooses who changes the server. Two logins are preferred, because no login fails with them. Pure.
+//!
+//! - A PostgreSQL login gets two logins that take turns. `--in-place` keeps the user name instead.
+//! - A MySQL or MariaDB login gets a second password. `--role` creates two logins instead.
+//! - A login of CloudNativePG gets two logins in a new Secret. For the superuser, or with `--in-place`, the server
+//!   takes a new password from this Secret.
+//! - A Redis server that reads the Secret gets a new password, and is restarted.
+//! - The administrator of a `DatabaseLogin` changes its own password.
 
 use coffer_types::user_error::UserError;
 

@@ -1,4 +1,10 @@
 //! The generator and the ExternalSecret that take a Secret over. Pure.
+//!
+//! - Into a hand-made Secret, a new ExternalSecret merges the login, so the Secret outlasts that ExternalSecret.
+//! - If an ExternalSecret writes the Secret, it gets the generator, whose outputs have the prefix `login_`.
+//! - If a deployment tool writes the Secret, it would put the old password back, so the login goes into the copy
+//!   `NAME-rotating`. The same copy replaces an immutable Secret.
+//! - A controller's Secret stays as it is, and `NAME-rotating` gets another login.
 
 use std::collections::BTreeSet;
 

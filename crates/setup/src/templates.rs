@@ -1,6 +1,9 @@
 //! Turns each key that has a part of the login into a template. Pure.
 //!
 //! The text around the login goes into a manifest, so it is accepted only where it is understood and is no secret.
+//!
+//! A key can have the login by itself, or in a URL, a JDBC URL, a line of `.pgpass`, or a string for libpq, .NET or
+//! Go's MySQL driver.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,11 @@
 //! The files of the archive, laid out as an installation prefix such as `~/.local`.
+//!
+//! | Path | Content |
+//! |---|---|
+//! | `bin` | `coffer`, and the link `kubectl-coffer` that makes `kubectl coffer` work |
+//! | `share/bash-completion`, `share/fish`, `share/zsh` | the completions of `coffer` |
+//! | `share/man/man1` | a page for each command, such as `man coffer-keys-rotate` |
+//! | `share/doc/coffer` | Coffer's licence, those of its dependencies, the SBOM and `SHA256SUMS` |
 
 use std::path::Path;
 

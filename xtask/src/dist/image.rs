@@ -1,4 +1,7 @@
 //! The container image: one layer with the binary and what it needs at run time, and no shell.
+//!
+//! The CA certificates are Mozilla's, from the crate `webpki-root-certs`, and never the build machine's. The libraries
+//! are the build machine's glibc and libgcc. The `Dockerfile` runs `cargo xtask dist --image-root` on Debian.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,14 @@
 //! `cargo xtask publish`: pushes the image and the chart to a registry, with skopeo and Helm from `PATH`.
 //!
 //! It does not call cargo, so it also runs in a network namespace that has only the registry.
+//!
+//! - The tag is `v` and the version, because the packages take their names from `Cargo.toml`. The release workflow
+//!   checks that before it builds, and also the changelog's heading, skopeo, Helm and the login at the registry.
+//! - The chart names the digest of the image that was published with it. A user who sets another repository or tag gets
+//!   that image, without the digest.
+//! - The chart's alerts link to the manual of its tag. That needs the repository's address, which only a name on
+//!   ghcr.io gives.
+//! - A different image under the same version fails, because installed charts depend on the first.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

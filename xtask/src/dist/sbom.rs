@@ -2,6 +2,11 @@
 //!
 //! `cargo tree` selects them, because `cargo metadata` resolves the features of the whole workspace and its
 //! tests together.
+//!
+//! The document lists each crate of the build with its package URL, licence and dependencies, and each third-party
+//! crate's checksum. Crates that run only at build time have the scope `excluded`, and those that only tests use are
+//! absent. With `--binary`, the list still comes from the checkout's `Cargo.lock`, and the property `coffer:binary` is
+//! `supplied`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,7 @@
 //! Drives the plan for a replaced credential that only running processes keep valid, until the last of them has ended.
+//!
+//! A container, or a command of `coffer run`, holds the token that the Secret had when it started. An image pull
+//! credential holds nothing, and neither does a mounted file under `coffer.dev/files-reread`.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! Updates the copies of a rotated Secret. It refreshes the copies that this operator syncs, and chooses the copies
 //! whose consumers are restarted.
+//!
+//! After the target's own workloads, a copy is refreshed if its ExternalSecret is periodic, has no generator and is
+//! within its sync windows. Once a copy has the new value, whoever wrote it, its workloads are restarted, unless
+//! rotation is off in that namespace, or the copy's ExternalSecret is paused or rotates itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;

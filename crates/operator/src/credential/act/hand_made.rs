@@ -2,6 +2,9 @@
 //!
 //! The companion keeps its login, which is tried at each check interval. An emergency that names it ends it if the
 //! generator may, and is otherwise incomplete. One that cannot be tried is forgotten after an emergency has reported it.
+//!
+//! The password of a PostgreSQL role is removed only if an emergency names it, a successor is delivered, it is not the
+//! administrator's, and the statement runs in a session that has logged in with it.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -10,6 +10,9 @@
 //! The record needs neither the ExternalSecret's spec nor its template, and has no owner. So no edit, emergency or
 //! deletion loses the password. It is dropped undelivered only if the server rejects it and accepts the one before it,
 //! after any interrupted statement has ended.
+//!
+//! A change needs a `PasswordChange`: the present password logs in, a dry run writes the target, and outside an
+//! emergency or an undo, a search finds only holders that can restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Records who holds a credential, just before a deletion removes the only evidence of that.
+//!
+//! The pods of a deleted or corrected copy count only if a search has seen that copy, and after a change of leader only
+//! if it was among the first 20 holders. If an ExternalSecret is deleted in the foreground, or with its namespace, a
+//! mirror can vanish before that search.
 
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey};

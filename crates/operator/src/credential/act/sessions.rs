@@ -1,5 +1,10 @@
 //! Watches the server for sessions of the replaced logins while the searches find no holder. It runs in a task that
 //! writes no record and only publishes its findings.
+//!
+//! The watch runs between the two searches. It does not run when a deletion revokes a login, or while a pod without a
+//! controller holds an older one. It ignores the sessions that look like Coffer's own: those with the application name
+//! `coffer` on PostgreSQL, or the database `information_schema` on MySQL. It misses a client that shares a pooler's
+//! connection, or an address and an application name, with a user of the new login.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

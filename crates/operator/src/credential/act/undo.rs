@@ -1,4 +1,7 @@
 //! Puts the values of an earlier generation back into the target.
+//!
+//! The companion must have the values that are replaced, and the restored credential must not have failed, expired or
+//! been ordered to retire. It is tested first if it has a login check. A generator's interval starts again.
 
 use async_trait::async_trait;
 use coffer_model::annotations::credentials::{self, Credentials};

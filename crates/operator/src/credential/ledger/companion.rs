@@ -1,6 +1,17 @@
 //! The content of a companion Secret: the record of a rotation, and the values of each generation.
 //!
 //! It has the current values too, so that they are still known after the target was overwritten or deleted.
+//!
+//! The Secret has the type `coffer.dev/previous-values`. Its annotation `coffer.dev/rotation` has the record, and its
+//! keys `generation-N.KEY` have the values that are not retired. After a value without a login check, the replaced
+//! passwords stay until the next rotation, for an undo. It also keeps a hand-made login that still works, and up to 16
+//! KiB of revoked secrets while a copy may have them.
+//!
+//! It keeps eight generations and 1 MiB, so a target can have about 300 KiB. Above 250 KiB, it may drop the oldest good
+//! value of an unfinished rotation.
+//!
+//! Only the ExternalSecret that owns a companion overwrites or deletes it. A deletion also needs that
+//! `coffer.dev/retire` is gone, that no rotation or undo is under way, and that no credential needs the values.
 
 use std::collections::BTreeMap;
 

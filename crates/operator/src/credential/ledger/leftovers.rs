@@ -1,5 +1,8 @@
 //! Leftovers are credentials that a server has enabled although no GeneratorState records them. This module lists those
 //! of one ExternalSecret, and builds a person's request to revoke one.
+//!
+//! A leftover is disabled only if a person names it, it is overdue or forced, and a login's mark still has the same
+//! namespace and issue.
 
 use std::collections::BTreeMap;
 

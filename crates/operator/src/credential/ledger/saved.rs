@@ -3,6 +3,11 @@
 //! A deletion removes the target, the companion and the administrator's Secret in any order. This Secret has a
 //! finalizer, so the search for holders, the revocation and its confirmation depend on none of them. The sweeper
 //! removes it after its state.
+//!
+//! It has a copy of the Secrets and ConfigMaps with which the generator logs in, except a shared administrator's Secret
+//! and the token of a ServiceAccount. A lease from such a token's login is therefore abandoned when its namespace is
+//! deleted, and expires by itself. If a quota rejects this Secret, the credential is delivered anyway, and after a
+//! deletion the GeneratorState says how to revoke it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;

@@ -1,4 +1,7 @@
 //! Finds who may still have the credential of a deleted GeneratorState.
+//!
+//! A rotated credential is revoked once its Secret is gone, no ExternalSecret will create it, no pod uses it, and a
+//! search for its saved values has just found no holder. A new Secret of that name with other values does not keep it.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,8 @@
 //! A tenant can write a GeneratorState, so the generator that it records proves nothing. It uses the operator's identity
 //! only as a real generator does, and has that generator's author. A policy on generators then covers their states.
 //! A generator is often deleted or edited before its states end, so the operator signs each state that matches one.
+//!
+//! The key is in the Secret `coffer-signing-key` of the operator's namespace. With `--namespace`, it is only in memory.
 
 use std::time::Duration;
 

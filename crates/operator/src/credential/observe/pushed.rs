@@ -1,4 +1,7 @@
 //! Which generated credentials of a Secret the stores of its PushSecrets may still have.
+//!
+//! A pushed token stays valid for as long as the store may have it, so each interval in which a push fails keeps one
+//! more.
 
 use coffer_model::eso::template::SourceKind;
 use coffer_runtime::api::ApiError;

@@ -1,5 +1,8 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
 //! Only the search for their processes sends a request. If two locations cannot be told apart, they count as the same.
+//!
+//! A reader's token stays valid until it has refreshed successfully or its Secret is deleted, so a reader keeps one to
+//! about three more tokens valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

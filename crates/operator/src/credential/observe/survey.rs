@@ -2,6 +2,13 @@
 //! It also checks whether the generator could issue a successor, as an emergency would have to.
 //!
 //! The results go into the surveying state. A leftover is only shown, because another cluster may be using it.
+//!
+//! No emergency could run if the login fails, the server has been silent or read-only for ten minutes, the
+//! administrator may not create logins, the generator is invalid, or no slot is free. A survey does not test the rights
+//! to end sessions, change an existing login, grant a database or manage access keys. It reads at most 20 pages of a
+//! user's access keys. The services of tokens and leases cannot be surveyed.
+//!
+//! An edit of a generator's address is noticed after 15 seconds, plus one for each `DatabaseLogin` and `AccessKey`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;

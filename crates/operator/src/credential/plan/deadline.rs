@@ -1,4 +1,11 @@
 //! Which generations the remaining holders cannot have, and which are past the team's deadline. Pure.
+//!
+//! A holder keeps valid only the credentials that it may have, and a pod that mounts the Secret may have all of them.
+//! So a credential is revoked while another is held if its successor logs in, and two searches have found only copies
+//! that predate it, and pods with stale variables that did not start while the Secret had it.
+//!
+//! At the deadline, a credential is revoked if its successor logs in, no workload has failed with that, and half of the
+//! time has passed since the warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

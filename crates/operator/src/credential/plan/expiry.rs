@@ -1,4 +1,8 @@
 //! When a credential is renewed, and when it is replaced. Pure.
+//!
+//! A refresh for an expiry keeps the other generated values, and obeys sync windows. It waits if one key needs both the
+//! credential and an opaque password. An expiry that is past already at the issue is ignored, except under
+//! `coffer.dev/expires`. A Secret from the External Secrets Operator gets its expiry at its next refresh.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,6 +3,14 @@
 //! Of three credentials A, B and C that follow each other at the refresh interval, the delivery of C releases A, which
 //! then ends with the last process that has started with it. B stays, for the holders that no list of pods shows. On a
 //! server with two slots, A is released before C is issued.
+//!
+//! A revocation without a rotation needs all of the following. Other copies are searched only with `coffer.dev/retire`.
+//!
+//! - Two successors have reached every destination, and a periodic owner has issued the first of them an interval ago.
+//!   Or no destination has taken the credential. Or its destination is gone, and no ExternalSecret will create it.
+//! - A new list of the PushSecrets shows no record that may stand for a copy.
+//! - Each ExternalSecret that may have read it has refreshed since it was withdrawn.
+//! - A new list of pods and Leases shows no process that has started while a Secret had it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,18 @@
 //! Decides from one attempt at the server whether a credential is revoked, abandoned or tried again.
+//!
+//! | The credential | It counts as revoked when |
+//! |---|---|
+//! | a login, a password or an access key | the server shows that |
+//! | a token of an `HttpCredential` | the service rejects it while accepting its successor |
+//! | any other token or lease | the service accepts the request |
+//!
+//! If the generator's address has changed, the credential is revoked at both, and the former one is given up after two
+//! minutes.
+//!
+//! A state is dropped without a revocation only if it is a copy, its service reports an expired lease as gone, its
+//! revocation cannot be confirmed, or its namespace is being deleted and the credential cannot or must not be revoked.
+//! The credential of a deleted owner is also abandoned after seven days without a connection, unless an emergency has
+//! named it.
 
 use std::time::Duration;
 

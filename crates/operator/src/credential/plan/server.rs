@@ -1,4 +1,8 @@
 //! What the surveys of the current credentials' servers mean for a rotation.
+//!
+//! If a restore of the server enables one of the last 20 revoked credentials again, it is revoked again. While a store
+//! is the only source, the rotation stalls instead, because the store may deliver that credential. The list is in the
+//! companion, so a renamed ExternalSecret loses it.
 
 use std::sync::Arc;
 use std::time::Duration;

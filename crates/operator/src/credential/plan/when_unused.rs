@@ -2,6 +2,24 @@
 //!
 //! A generation is one set of values that the target has had. [`advance`] weighs the searches, releases generations,
 //! and so says which credentials are still needed. [`summarize`] then sets the stage, from which the status follows.
+//!
+//! A revocation needs a target that has the successor, and two searches for that successor that have found no holder.
+//! They are a settling time apart, no older than 30 seconds, and have had the credential's values. The oldest good
+//! credential also stays while the successor is rejected. If a workload has failed, or needs a successor that has not
+//! logged in, it stays until a pod has worked with that.
+//!
+//! A workload that was failing before is an obstacle only while it holds the old value. After a change of
+//! `target.name`, a pod that names the former Secret is one too.
+//!
+//! Edits of the ExternalSecret end no rotation early:
+//!
+//! | Edit | Outcome |
+//! |---|---|
+//! | It is renamed or created again, and no slot is free. | It takes over the latest credential. |
+//! | A store with the current credential replaces the generator. | That stays until the store has another value. |
+//! | The generator or `coffer.dev/retire` is removed. | Rotations continue until the earlier credentials have ended. |
+//!
+//! From at most 15 minutes before the old credential expires, restarts ignore windows and up to two failed workloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

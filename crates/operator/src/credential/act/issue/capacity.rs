@@ -1,4 +1,8 @@
 //! Frees a slot for a new credential, where a server or an owner can have only a few at a time.
+//!
+//! One ExternalSecret rotates an account with two passwords. Another gets an error until the first is deleted, or its
+//! operator has been silent for a week. One with other settings, or in a namespace of the same name in another cluster,
+//! takes the second slot instead, and then neither can rotate.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Records the credential that a target had before Coffer issued one, so that the first rotation retires it.
+//!
+//! A MySQL password is recognized in a connection string, or in a key with `pass` or `pwd` in its name. It needs 8
+//! bytes, or 16 if it has only letters of one case. Any other becomes the leftover `original`.
 
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::secret::Secret;

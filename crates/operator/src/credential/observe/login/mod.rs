@@ -1,4 +1,13 @@
 //! The logins in the values of a target, and the ways to try them.
+//!
+//! While a changed credential waits for its check, so do the other values of its Secret. If only other keys change,
+//! nothing is tried. Alongside one generator of leases or tokens, `coffer.dev/check-login` is assumed to describe that
+//! generator's credential.
+//!
+//! After a failure, the same values are tried again at intervals that grow to a minute, or after a rejection to 16
+//! minutes. No store is read meanwhile. After four rejections of one account, checks and surveys pause for 16 minutes,
+//! because OpenBao locks an account at the fifth. That does not apply to a database in `coffer.dev/check-login`. The
+//! `login` request of an `HttpCredential` pauses as long, in one namespace, after two rejections in a row.
 
 mod hosts;
 mod setting;

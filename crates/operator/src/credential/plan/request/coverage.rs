@@ -1,4 +1,7 @@
 //! Whether a request may run, and what it covers.
+//!
+//! An emergency also covers what a deleted ExternalSecret has left in the target, unless the creation policy merges. A
+//! mistake in `keep-for`, `retire-after`, `refresh-at`, `check-interval` or `paused` does not stop it.
 
 use std::collections::BTreeSet;
 

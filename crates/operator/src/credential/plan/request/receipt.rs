@@ -2,6 +2,8 @@
 //!
 //! The ID of a request is its `force-sync`, which the operator sets when it accepts `coffer rotate`. Every release has
 //! done that, whereas a new annotation would make an earlier operator generate values once more.
+//!
+//! A request from before the Secret's first value is not recorded.
 
 use coffer_model::annotations::receipt::{Receipt, RequestOutcome};
 use coffer_model::annotations::rotation::{FORCE_SYNC, Rotation};

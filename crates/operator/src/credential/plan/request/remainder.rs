@@ -1,4 +1,6 @@
 //! What a rotation has not replaced or revoked, although the Secret has changed.
+//!
+//! A salted hash differs at each refresh, so it counts as a new credential only with a new version in the store.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! Renews a lease for as long as its GeneratorState is kept. Only the service can say that a lease has ended, because a
 //! clock may be wrong.
+//!
+//! The login that owns a lease is renewed with it, unless that is a token from `tokenSecretRef` or from a caching
+//! proxy.
 
 use std::time::Duration;
 

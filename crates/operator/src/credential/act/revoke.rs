@@ -1,4 +1,8 @@
 //! Sends the request that revokes a credential, and checks with the server whether it has worked.
+//!
+//! A token of an `HttpCredential` is revoked with the generator's present spec, unless `issue.url`, `result.id`,
+//! `result.keys` or `secrets` has changed since its issue. The spec from that time is then used, to reach the same
+//! service.
 
 use coffer_model::secret::SecretMap;
 use coffer_providers::contract::{

@@ -6,6 +6,10 @@
 //! | complete | confirmed | retired, except the last confirmed one, any after it, those replaced within an interval, and those that a process, a PushSecret or another ExternalSecret holds |
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
+//!
+//! A generator's warnings become the event `GeneratorWarning`. On PostgreSQL, they name a setting that could not be
+//! copied, a future `VALID UNTIL`, a login that lacks its role's `REPLICATION`, and a server from before November 2024,
+//! where `DISCARD ALL` makes a login stop acting as its role.
 
 mod capacity;
 mod earlier;

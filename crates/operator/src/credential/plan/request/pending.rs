@@ -1,4 +1,9 @@
 //! Why the records do not reflect a request yet.
+//!
+//! The command finds an operator by a Lease with the label `coffer.dev/rotates`: that of its leader election, or else
+//! `coffer-rotations-HASH` in its own namespace, or `coffer-operator-HASH` if it does not rotate. The Lease does not
+//! show whether the operator's `--controller-class` matches the store, and a killed operator can seem to run for 45
+//! seconds.
 
 use coffer_model::annotations::login::{DELAYED, WAITING};
 use coffer_model::annotations::rotation::{Rotation, Stage};

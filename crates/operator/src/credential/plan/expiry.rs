@@ -3,6 +3,15 @@
 //! A refresh for an expiry keeps the other generated values, and obeys sync windows. It waits if one key needs both the
 //! credential and an opaque password. An expiry that is past already at the issue is ignored, except under
 //! `coffer.dev/expires`. A Secret from the External Secrets Operator gets its expiry at its next refresh.
+//!
+//! | Source | Its expiry |
+//! |---|---|
+//! | `VaultDynamicSecret`, a `vault` store with `version: v1` | the end of the credential, or of its login if earlier |
+//! | ACR, BeyondTrust, Cloudsmith, ECR, GCR, GitHub, Quay and STS | what the service returns |
+//! | `Webhook` | what `coffer.dev/expires` selects |
+//! | Grafana | `secondsToLive` |
+//! | `HttpCredential` | what `result.expiresAt` or `result.expiresIn` selects |
+//! | GitLab | `expiresAt`, which causes no refresh, because a successor would have the same |
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,6 +5,14 @@
 //! latest ones. A rotation (`when_unused`) searches further, and has a least time (`keep`), a latest time (`deadline`),
 //! the findings of surveys (`server`), those of `sessions`, and a `status`.
 //! `request` says whether a request of `coffer rotate` may run, and how it has ended.
+//!
+//! The invariants in `docs/rotation/rotate.md` have these details:
+//!
+//! - An unclear search counts as a holder, and a new session outweighs a search.
+//! - A lost, copied or restored record never authorizes a revocation, because another cluster may be using the
+//!   credential. It is reported instead.
+//! - An emergency restarts one workload at a time although the old credential has ended, so that a bad value does not
+//!   reach them all.
 
 pub(crate) mod after_delivery;
 pub(crate) mod clients;

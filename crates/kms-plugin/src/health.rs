@@ -1,4 +1,7 @@
 //! Whether the backend can do its job now. `Status`, `/readyz` and the metrics share this verdict.
+//!
+//! The plugin is healthy only if it has just encrypted and decrypted a value. It tries that every 15 seconds and for
+//! each `Status` call, which takes four requests to OpenBao.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,23 @@
 //! The operator's configuration.
+//!
+//! Each reconcile occupies a slot while it runs, including the time that it waits for a store.
+//!
+//! - ExternalSecrets, PushSecrets, store validations and GeneratorStates each have `--concurrent-total` slots.
+//! - Objects that are being deleted have as many again, which are counted separately. When half of those are in use,
+//!   only a namespace with no running deletion can start one.
+//! - An object that names several stores counts against that combination, as if it were one store.
+//! - The objects of one store are retried at most 10 times a second, in bursts of up to 100. Namespaces that share a
+//!   ClusterSecretStore get equal shares of its retries.
+//! - With the defaults, a namespace's healthy stores wait only if more than 96 of its stores start to hang at once, and
+//!   then until those calls time out, usually after 30 seconds. Other namespaces wait only if the hanging stores are
+//!   spread over 32 namespaces or more.
+//!
+//! All reconciles and events share the limit of `--client-qps`, whose defaults are ESO's. It does not apply to watches
+//! and their lists, the leader's Lease, the restarts of `--enable-restarts`, `coffer operator plan`, or during a
+//! shutdown.
+//!
+//! Events that have not been written yet wait in a backlog of 16 MiB, which is enough for more than 30,000 of the usual
+//! size.
 
 use std::sync::Arc;
 use std::time::Duration;

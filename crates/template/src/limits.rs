@@ -1,5 +1,11 @@
 //! The limits of one render, or of all that share a [`Meter`](crate::Meter).
 //! Exceeding one is always an error, never a truncated result.
+//!
+//! Functions that ignore other errors do not ignore a limit.
+//!
+//! The operator runs password hashes, RSA keys and other expensive work apart from ordinary templates. Two things can
+//! delay other expensive work: an SSH key with 8192-bit RSA, which can take a minute and cannot be interrupted, and a
+//! PKCS#12 archive's MAC and encrypted keys, whose cost is outside the budget.
 
 /// The limit on a template's source, in bytes. It is the size of a ConfigMap.
 pub const SOURCE: usize = 1 << 20;

@@ -3,6 +3,8 @@
 //! One such write would break every list of Secrets on the other servers. A write key is in conflict while
 //! stored Secrets carry its name and it decrypts none of them. Once it has decrypted one it is confirmed, so a
 //! damaged value among good ones blocks nothing. KMS providers are exempt: their failures may be outages.
+//!
+//! A server also rejects a file with such a key on reload.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

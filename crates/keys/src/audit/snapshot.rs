@@ -1,4 +1,6 @@
 //! The audit of a snapshot file.
+//!
+//! The audit checks the hash at the end of an etcd snapshot, and says if a file has none.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,6 @@
 //! Finds the one database in a stream, through any compression and archives around it.
+//!
+//! The formats are gzip, zstd, xz, bzip2, zip and tar, nested up to four deep.
 
 use std::cell::Cell;
 use std::fs::File;

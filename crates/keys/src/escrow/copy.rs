@@ -1,4 +1,7 @@
 //! Copies the escrows to an etcd key of their own, if a rule such as `*.*` encrypts their Leases.
+//!
+//! The manager or `coffer up` writes the copy. In a rotation, no key writes before it is in escrow, so even an
+//! emergency waits for it.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! |---|---|---|
 //! | a node's Lease | its agent, from its start | [`super::Copier`] writes a copy |
 //! | a node's report in the EtcdEncryptionConfig | its agent, once rotation is set up | the manager writes a copy |
+//!
+//! The copies are under the etcd keys `/coffer-escrow/leases` and `/coffer-escrow/v1`, each followed by the etcd
+//! prefix, and stay when escrow ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

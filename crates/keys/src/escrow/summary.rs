@@ -1,4 +1,6 @@
 //! Compares the keys that a backup uses with those that its escrow lists. This needs no identity.
+//!
+//! `snapshot save` and `audit --snapshot` therefore compare only the names of keys.
 
 use coffer_crypto::Provider;
 use serde::Serialize;

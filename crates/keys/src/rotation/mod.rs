@@ -14,6 +14,17 @@
 //! | adopted key | A key that was in a node's file before rotation was set up. |
 //! | root, bundle | The secret that both sites share, and the public seed from which each derives one key with it. |
 //! | keyring | The names and check values of a site's keys, which it publishes for the other site. |
+//!
+//! A rotation keeps three invariants:
+//!
+//! 1. A key becomes the write key only after every server has proven that it can decrypt with it, because one
+//!    unreadable Secret makes every list of Secrets fail.
+//! 2. A key leaves the files only after two audits of etcd find it unused. It stays in each node's history, from which
+//!    the manager restores it if a value needs it again.
+//! 3. Any process may be killed at any step.
+//!
+//! The kinds and file names follow the description of Alauda's etcd Encryption Manager. Ready approval, check values,
+//! conditions and `type: identity` are Coffer's additions, and `deployStatus` is keyed by `--node-name`.
 
 pub mod agent;
 mod changes;

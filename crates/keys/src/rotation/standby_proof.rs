@@ -2,6 +2,9 @@
 //!
 //! The Active writes one Secret under that key. The replicator copies it, reads it through the Standby's API server,
 //! and reports the result.
+//!
+//! `keys migrate` makes the same test, unless it has `--ignore-standby` or may not read the ConfigMap
+//! `kube-public/etcd-encryption-standby-status`.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Packs changes into transactions that etcd accepts.
+//!
+//! One revision of the target has up to 125 changes, and a client whose watch breaks within it can miss the rest.
 
 use std::collections::HashSet;
 

@@ -1,6 +1,9 @@
 //! Witnesses of the source's history: recent changes that a restored source no longer shows.
 //!
 //! They contain revisions and versions, and nothing that is derived from a value.
+//!
+//! A restore of the source can go unnoticed if no replicator ran at the time. Even then, only the keys that the Active
+//! has written since are replaced without approval.
 
 use coffer_store::kv::{KeyValue, KvError, RangeRequest, Revision};
 use futures::future::try_join_all;

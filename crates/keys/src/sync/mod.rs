@@ -14,6 +14,12 @@
 //! | gate | The check that holds a value back until the Standby can decrypt it. |
 //! | fence | The admission policy that keeps a Standby from running Jobs. |
 //! | first release | The earliest replicator, whose checkpoints have no scope and no evidence for later copies. |
+//!
+//! The replicator reads pages of about 2 MiB, but one can have up to 2,000 large values. A full copy keeps changed
+//! volumes and the names of differing keys in memory, and a check the target's UIDs and owner references.
+//!
+//! Unlike Alauda's synchronizer, Coffer compares values, never recopies on a timer, and keeps its Lease
+//! `etcd-sync-mirror` in `kube-system`. The precedence of rules is Coffer's own.
 
 mod batch;
 mod check;

@@ -2,6 +2,10 @@
 //!
 //! The Standby's controllers create such objects from replicated owners. If one is overwritten, Kubernetes' garbage
 //! collector sees only an addition, and keeps the old object's dependents. The writer therefore deletes it first.
+//!
+//! Namespaces, CRDs, permissions, storage, possible owners of claims, and encrypted objects are overwritten instead,
+//! which can leave orphans. With `--encryption-provider-config`, the replicator and `sync check` treat encrypted
+//! objects like the others.
 
 use std::collections::BTreeMap;
 

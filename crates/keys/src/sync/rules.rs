@@ -1,4 +1,7 @@
 //! Which keys are replicated, and in what order.
+//!
+//! A wildcard in `sync-equal.txt` overrides only the exclusions that its line names: `/registry/secrets/*/tls` leaves
+//! `kube-system` alone.
 
 mod controllers;
 mod fence;

@@ -1,4 +1,14 @@
 //! ClusterExternalSecret and ClusterPushSecret: one parent object, and a child in each selected namespace.
+//!
+//! These are the smaller differences from ESO:
+//!
+//! - A child that cannot be written is retried with backoff. ESO waits for `refreshTime`.
+//! - A namespace that no longer matches a ClusterExternalSecret loses its finalizer, which ESO leaves.
+//! - If the role cannot update namespaces, or the parent's name exceeds 59 characters, the namespace finalizer is
+//!   omitted. In ESO, the namespace fails.
+//! - The condition metrics stay current for a failing parent, where ESO's are stale.
+//!
+//! A parent that selects no namespace is Ready, because its namespaces may come later.
 
 mod child;
 mod controller;

@@ -8,6 +8,9 @@
 //!
 //! A new parent that selects no namespace, as after a typo, still gets the children that have the same spec or the only
 //! copy of a value, and does not delete them.
+//!
+//! A PushSecret with `deletionPolicy: None` does not pass to a parent with `Delete`, because that edit could delete its
+//! values.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! What the operator keeps of the cluster's objects.
+//!
+//! Of Secrets, it keeps only the metadata, except for those that hold a store's credentials.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //! Liveness fails only for faults of this process, which a restart repairs: a task has ended, or a queue ignores
 //! its work. Faults of the API server or of the operator's role fail readiness. No store and no object fails
 //! either of them.
+//!
+//! Nor does a probe fail if the operator cannot watch a kind that only templates or generic targets use.
 
 use std::fmt::Debug;
 use std::hash::Hash;

@@ -1,4 +1,7 @@
 //! When a periodic refresh is due. Pure.
+//!
+//! A refresh is due after 90% to 100% of the interval. Once an object has reached its own fixed point in the interval,
+//! it refreshes once per interval, also across restarts.
 
 use std::hash::Hash;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! The time that work in flight gets after SIGTERM.
+//!
+//! No new reconcile starts after the signal, or after a leader has missed its deadline for renewing the Lease. Such a
+//! leader abandons the running ones before the Lease expires, so that it does not write alongside the next leader. By
+//! default, that happens 14 seconds after the last renewal.
 
 use std::time::Duration;
 

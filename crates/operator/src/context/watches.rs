@@ -1,4 +1,7 @@
 //! The watches that fill the caches and wake the controllers.
+//!
+//! An object that is too deep or too large to decode gets the event `Undecodable`. It can still be deleted, and other
+//! objects are not affected.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,11 @@
 //! Carries out a [`Decision`].
+//!
+//! The event `ValuesReplaced` is a warning, unless a password with an interval was due or requested, or a rotation
+//! takes the Secret over and drops no key.
+//!
+//! An `Owner` also copies a Secret that no operator has written when it takes it over, because it will be deleted with
+//! the ExternalSecret, and one with values of others before it is deleted. The event is then `ValuesCopied`, and a
+//! deletion waits for the copy.
 
 use coffer_model::Object;
 use coffer_model::secret::{Secret, SecretMap};

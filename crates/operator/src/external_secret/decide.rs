@@ -1,4 +1,7 @@
 //! The one decision of a refresh. Pure: the controller carries it out, and `operator plan` prints it.
+//!
+//! The manifest wins, because withholding a change can leave a dead credential in place. A value that is generated only
+//! once still never overwrites one that the Secret already has, because that one is probably in use.
 
 use coffer_model::annotations::{self, credentials, key_changes, login};
 use coffer_model::secret::{Secret, SecretMap};

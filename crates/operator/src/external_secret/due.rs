@@ -1,4 +1,7 @@
 //! Whether a refresh is due: by the schedule, an edit, an expiry, or because the target is not what was written.
+//!
+//! If every schedule of an `allow` list in `syncWindows` is invalid or never occurs, Ready becomes `False` within one
+//! interval.
 
 use std::time::Duration;
 

@@ -26,6 +26,8 @@
 //! Helm release, another controller, or another `Owner` or `Orphan` that manages it. Under any policy, an
 //! ExternalSecret with generated values is a rival for the keys that it has written. Helm does not count under
 //! `helm.sh/resource-policy: keep`, because its annotation then stays after the chart has dropped the Secret.
+//!
+//! An entry that was already empty or absent at the last sync does not block a later edit, under any deletion policy.
 
 use std::collections::{BTreeSet, HashSet};
 

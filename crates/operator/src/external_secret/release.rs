@@ -2,6 +2,12 @@
 //!
 //! During a hand-over, a new ExternalSecret waits about a minute for the garbage collector before it reports a conflict
 //! with a deleted one.
+//!
+//! If several successors want a Secret, the first to write it wins. One that finds it absent renders passwords from the
+//! record, and issues new tokens in place of those that get revoked.
+//!
+//! An ExternalSecret deletes only a Secret that it controls and has written. Changing `creationPolicy` away from
+//! `Owner` removes the owner reference at once, under every refresh policy.
 
 use std::sync::Arc;
 use std::time::Duration;

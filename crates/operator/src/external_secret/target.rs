@@ -3,6 +3,14 @@
 //! `Merge` and `CreateOrMerge` do not copy a label or annotation that another tool has set on the Secret. They remove a
 //! key, a label or an annotation that they have stopped writing, unless an applied manifest declares it with the same
 //! value. They add no label of the ExternalSecret to a Secret that has a last-applied configuration of its own.
+//!
+//! Without a template, a Secret inherits the ExternalSecret's labels and annotations, except the two that would make
+//! `kubectl apply --prune` delete it: the last-applied configuration and the label of an ApplySet.
+//!
+//! A repair follows an edit or a removal of a written key, of the operator's label or of the hash annotation.
+//!
+//! The annotation `coffer.dev/key-changes` has only key names and times, keeps the last 64 removed keys, and is left
+//! out above 32 KiB.
 
 use std::collections::{BTreeMap, BTreeSet};
 

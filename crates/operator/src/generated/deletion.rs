@@ -9,6 +9,9 @@
 //! An ExternalSecret that already has a password keeps it when its `target.name` changes to the target of a deleted
 //! one. One that is created before Kubernetes has collected its predecessor's Secret takes that Secret over, with its
 //! password.
+//!
+//! The record is named after the target, so a hook cannot take its password to another `target.name`. While a change of
+//! `target.name` is still failing, only the old object knows the former target, so a rename gives a new password.
 
 use coffer_resolver::bookkeeping;
 use coffer_resolver::spec::ExternalSecret;

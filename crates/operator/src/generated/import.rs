@@ -12,6 +12,13 @@
 //!
 //! A value is imported from the offsets in the provenance annotation, or from a key that holds it unchanged.
 //! Otherwise it is opaque, and its rendered keys are imported instead.
+//!
+//! An import reads no store. A generated key that is missing or empty is rendered from the record, even under `Orphan`,
+//! so a password also survives a manifest that empties its key. Without the record, a restored password may not be
+//! recognized as generated if the Secret was edited by hand or its ExternalSecret is gone.
+//!
+//! If the spec of a periodic ExternalSecret was edited after ESO's last sync, nothing shows which values were
+//! generated, so they are replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! constant strings. Such a key may also contain values from `spec.data`, as a URL with a user name does. Its template
 //! must then have no condition, and there must be only one way to split the key into those values. Any other value is
 //! opaque.
+//!
+//! All of `templateFrom` counts as one key, and so does a generic target. An edit of the template from before the
+//! import takes effect only when the value is replaced.
 
 use std::collections::BTreeMap;
 

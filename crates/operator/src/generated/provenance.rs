@@ -4,6 +4,8 @@
 //!
 //! In `coffer.dev/provenance-HASH`, `HASH` stands for the name of the ExternalSecret. The annotation has the time and
 //! version of the refresh, the written keys, the position of each generated value, and SHA3 hashes.
+//!
+//! A `CreatedOnce` Secret that its ExternalSecret does not own has the annotation too.
 
 use std::ops::Deref;
 use std::sync::Arc;

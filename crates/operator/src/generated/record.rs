@@ -4,6 +4,8 @@
 //! generation has the output of each generator in base64, the results of random template calls, its interval, the
 //! requests that it has served, and hashes of the rendered keys. A record that nothing needs and that has no password
 //! is deleted at once.
+//!
+//! A record exists only for a target with generated values, and has no owner.
 
 use std::collections::BTreeMap;
 

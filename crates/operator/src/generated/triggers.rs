@@ -1,6 +1,14 @@
 //! When a generated value is replaced. Pure.
 //!
 //! Three triggers replace a whole generation. The fourth, an entry that names another generator, affects only that entry.
+//!
+//! A name that is added to the `secretKeys` of a `Password` gets its value at the next refresh, except under
+//! `CreatedOnce`, an interval of 0 or an immutable target. Without a periodic refresh, a new `target.name` issues a
+//! token without revoking any.
+//!
+//! A token can be issued again whenever it is in doubt. That is any value that expires or gets revoked, and those of
+//! `Grafana`, `MFA` and the kinds that end in `Token` or, under an interval, in `DynamicSecret`. Everything else is a
+//! password.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,10 @@
 //!
 //! A tenant can write GeneratorStates. So only a spec that was read from the ClusterGenerator itself may name the
 //! Secrets of another namespace, and a state says no more than which one to read.
+//!
+//! With a central login, every reference is read from the login namespace, so that a tenant cannot redirect the login
+//! with an object of the same name. Only a generator without a cleanup can have one, because a cleanup with that login
+//! could end another team's token. It fails without `conditions`, a field that ESO's CRD drops.
 
 use coffer_model::eso;
 use coffer_model::eso::generator::ClusterSpec;

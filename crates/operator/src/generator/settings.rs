@@ -1,6 +1,12 @@
 //! The annotations of a generator, and the mistakes in them. Pure.
 //!
 //! The operator, the plan and the validator of manifests all call this module, so they cannot disagree.
+//!
+//! The audience of `coffer.dev/identity` must not be one that the API server accepts. To learn those, the operator
+//! requests a second token without an audience, reads its claims and discards it.
+//!
+//! With that annotation, a template that uses a missing member fails. Without it, `.identity.token` is sent as
+//! `<no value>`.
 
 use coffer_model::Labels;
 use coffer_model::annotations::generators::{self, CENTRAL_LOGIN_KINDS, EXPIRES, IDENTITY, LOGIN_NAMESPACE};

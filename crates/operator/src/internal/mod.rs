@@ -1,4 +1,7 @@
 //! The Secrets that the operator keeps for itself: records of generated values, and copies of replaced ones.
+//!
+//! They get only those labels of their object that `--internal-secret-labels` names. That list is empty by default,
+//! because tools that select Secrets by label would load these too.
 
 pub(crate) mod replaced;
 pub(crate) mod retention;

@@ -12,6 +12,8 @@
 //! A target counts as existing while an ExternalSecret names it. An ExternalSecret that is created again has a first
 //! value of its own, which stays alongside the very first. The containers are those of the target's own pods, and are
 //! checked daily. While the operator cannot list pods and Leases, the latest 24 copies stay.
+//!
+//! A command of `coffer run` holds its values as a container does.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,4 +1,14 @@
 //! Parses the body of a notification into the remote keys that changed. Pure. No error quotes the body.
+//!
+//! These events of the clouds count:
+//!
+//! - AWS: `Secret Label Updated` and `Parameter Store Change`, and from CloudTrail `CreateSecret`, `PutSecretValue`,
+//!   `UpdateSecret`, `UpdateSecretVersionStage`, `RotationSucceeded`, `DeleteSecret`, `RestoreSecret`, `TagResource`
+//!   and `UntagResource` of Secrets Manager.
+//! - Google: every `SECRET_*` event except `SECRET_ROTATE`.
+//! - Azure: `SecretNewVersionCreated`, `KeyNewVersionCreated` and `CertificateNewVersionCreated`.
+//!
+//! The operator never fetches a URL from a message, so it does not confirm an SNS subscription.
 
 use coffer_providers::contract::EventSource;
 use coffer_types::encoding::to_utf8;

@@ -3,6 +3,9 @@
 //! A message names remote keys and is never a source of values. Any replica accepts it and sets `coffer.dev/notified-at` on
 //! the ExternalSecrets that read those keys. The leader treats that like any edit, so it bypasses shared reads,
 //! and the request survives a failover.
+//!
+//! A replica that crashes loses the notifications that it has not passed on. With `-v`, the operator logs the counts of
+//! each notification, but not its keys or body.
 
 mod marker;
 mod matching;

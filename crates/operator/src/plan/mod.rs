@@ -8,6 +8,14 @@
 //!
 //! A plan of one namespace lists the cluster kinds only if the namespace has a child, and ignores cluster-scoped kinds
 //! that Coffer lacks.
+//!
+//! A `--namespace` that does not exist is empty, and gives exit code 0, with a warning on stderr if the caller may read
+//! namespaces. With `--namespace` before `plan`, the plan does not cover the parents. A parent may still hold back a
+//! child that the plan lists as removed. The users of a ClusterGenerator with `conditions` are unknown unless the
+//! caller may list namespaces.
+//!
+//! Generated values come from the record or the target. A template that mixes values of a store with opaque ones is
+//! unknown.
 
 mod credentials;
 mod difference;

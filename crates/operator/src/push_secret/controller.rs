@@ -1,4 +1,8 @@
 //! Schedules pushes, and maintains the conditions and the finalizers of PushSecrets and their stores.
+//!
+//! A deleted source causes no push, because it may be created again, so its values and the Ready condition stay until
+//! the next push. With an interval of 0, each edit writes every value once, and a changed source causes no push.
+//! Labels, `deletionPolicy` and annotations other than `force-sync` and `coffer.dev/adopt` do not count as edits.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,11 @@
 //! The properties of one remote secret may belong together, so none is written while another is held or lacks its key.
 //! `vault` and `kubernetes` write them in one request. If an ExternalSecret syncs the source Secret from the same
 //! address, an unchanged source does not overwrite an edit in the store, so that the ExternalSecret can read the edit.
+//!
+//! A withheld push leaves a dead credential in the store, so `updatePolicy: Replace` writes unless the address has a
+//! rival, which is another PushSecret that has written a different value there. If an entry's `metadata` names a
+//! location that the store does not read, no copy of the displaced value is made, because it would expose someone
+//! else's value.
 
 use std::collections::{BTreeSet, HashMap};
 

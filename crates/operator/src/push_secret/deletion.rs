@@ -4,6 +4,13 @@
 //! A value is needed if another entry or PushSecret uses its address, or an ExternalSecret needs it for the source
 //! Secret. It also stays if it may be the source itself or the only copy of a value that was written once, or if the
 //! source has only stopped matching the selector.
+//!
+//! Removed entries go only after all current ones were pushed. A missing source deletes values only under a periodic
+//! `Replace` that has pushed its current spec, so a mistyped name or a restore in the wrong order deletes nothing.
+//! Neither does a selector that matches nothing.
+//!
+//! In stores where a deletion would destroy the earlier versions, a secret with several versions is deleted only with
+//! the PushSecret, and not after a change of the remote key or a missing source.
 
 use super::observed::{Content, Marker, Observed, Occasion, Stored, Unwanted, User, Want};
 use crate::push_record::address::Location;

@@ -7,7 +7,7 @@
 //! 3. `act` keeps what a write displaces, writes, deletes, and updates the receipts.
 //!
 //! The receipts are in the status (`ledger`). A push may be repeated at any time, because generated values change
-//! only with their `generation`. `docs/syncing/push-secrets.md` states the invariants.
+//! only with their `generation`. `docs/syncing/operator.md` states the invariants.
 //!
 //! These terms are used throughout:
 //!
@@ -21,6 +21,15 @@
 //! | intent | A receipt that is saved before a write, while the result is unknown. |
 //! | way back | The backup of a value that a write displaces: a version in the store, or a copy in a Secret. |
 //! | record | The Secret that keeps generated values for their delivery. |
+//!
+//! These are the smaller differences from ESO:
+//!
+//! - If a deleted source Secret returns, it is pushed at the next interval. ESO waits for an edit or a restart.
+//! - With several selected Secrets and `deletionPolicy: Delete`, only entries that none of them produces are deleted.
+//!   ESO can delete what it has just pushed.
+//! - Without a usable store, nothing runs until one appears. ESO runs the generator anyway.
+//! - A `dataTo` rewrite that produces a key over 4096 bytes reports `Errored`. ESO has no limit.
+//! - The condition metrics stay current for a deleted PushSecret, where ESO's are stale.
 
 mod accounts;
 mod act;

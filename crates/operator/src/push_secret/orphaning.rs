@@ -1,4 +1,7 @@
 //! Finds out whether a deletion was an orphaning one.
+//!
+//! Kubernetes shows `--cascade=orphan` only for a moment, so an operator that loses its watch for more than five
+//! minutes can miss it.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,6 @@
 //! Reads the Secrets to push, and applies the template. It writes nothing.
+//!
+//! A selector never pushes Coffer's own Secrets, or a copy that the PushSecret has created.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

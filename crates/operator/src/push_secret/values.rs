@@ -1,5 +1,11 @@
 //! The values to push. Generated ones are stored in a record before any address receives them, and are erased from
 //! it once all have them, because people choose a generator to keep values out of the cluster.
+//!
+//! An address that is added later gets the values that are read back from a store. A changed interval counts from the
+//! edit, and a wider `dataTo` pattern takes effect at the next trigger. After a switch from ESO, the generated values
+//! of its last push are kept.
+//!
+//! A token is revoked only after every address has its successor, and one that is left in a store stays valid.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,14 @@
 //! The data of a Secret, from the entries of `data` and `dataFrom`.
+//!
+//! All reads draw on the budget of the reconcile:
+//!
+//! - Each request counts as 8 KiB plus its response, both as received and as decoded.
+//! - Reconciles with more than 128 KiB of data share memory, and one that waits a minute for it fails and is retried. A
+//!   response that finds no memory is dropped and requested again. A write or a generator's call fails instead, and is
+//!   retried.
+//! - An ordinary pattern can search 100,000 names. One reconcile can compile more than 500 patterns such as
+//!   `^[\w-]{1,63}$`, but only about 20 with `\pL`, or if `\w` meets a name that is not ASCII.
+//! - A JSON value or a Kubernetes Secret is parsed once for all entries whose `property` is a name or a dotted path.
 
 pub(crate) mod absence;
 mod dates;

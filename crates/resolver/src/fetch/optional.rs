@@ -1,4 +1,7 @@
 //! Reads the entries that `coffer.dev/optional` names, and decides whether a failure shows that one is absent.
+//!
+//! A secret that AWS has scheduled for deletion is absent. A missing key still fails the sync if it is an ID in
+//! Bitwarden or 1Password, or a managed account in BeyondTrust.
 
 use coffer_model::annotations::optional::{OPTIONAL, OptionalEntries};
 use coffer_providers::absence::{self, Evidence};

@@ -1,4 +1,7 @@
 //! Reads the entries of one ExternalSecret, and converts their keys and values.
+//!
+//! A `property` is a path in gjson's syntax. Its `@pretty` can differ from gjson's on malformed JSON and when it sorts
+//! duplicate keys. A path that exceeds a limit is an error, and never counts as a deleted value.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Applies the operations of `dataFrom[].rewrite` to the keys of a map. Pure.
+//!
+//! If two keys get one name, the later one in sorted order wins. Such a collision is an error if the rewrite's `target`
+//! has a reference such as `$1_a`, which is empty.
 
 use std::collections::BTreeMap;
 

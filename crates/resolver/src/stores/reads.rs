@@ -4,6 +4,9 @@
 //! nobody gets what their own credentials could not read. A failure is shared
 //! too, for as long as the next try backs off. Nothing is kept longer than
 //! [`KEPT`], so that the operator's memory is no store of secrets.
+//!
+//! Objects that refresh within 5 seconds of each other share one read of a remote key. A first sync, a repair or an
+//! edit never uses a read that began before the operator noticed it, because that value could be outdated.
 
 use std::collections::HashMap;
 use std::future::Future;

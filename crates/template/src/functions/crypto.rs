@@ -1,4 +1,7 @@
 //! Hashes, password hashes and AES.
+//!
+//! `bcrypt` and `htpasswd` keep the hash that the Secret has while it fits the password, unless the template encodes it
+//! or more than two unrelated hashes precede it.
 
 use aws_lc_rs::cipher::{
     AES_256, DecryptionContext, EncryptionContext, PaddedBlockDecryptingKey, PaddedBlockEncryptingKey,

@@ -1,4 +1,7 @@
 //! Works out which key IDs the live values still need.
+//!
+//! The manager has no access to the KMS, and reads only the envelopes. It lists the latest 50 key IDs, and one that
+//! appears as `sha256:…` has no stored value yet.
 
 use std::collections::BTreeSet;
 

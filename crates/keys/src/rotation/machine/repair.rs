@@ -8,6 +8,8 @@
 //! | Secrets stay unreadable, and every history has another key of a name in use | add that key for reading |
 //! | a node has had a later key than the state records | rotate, because etcd was restored |
 //! | an unused key of the plan has no Secret and no bundle | drop it from the plan; files keep it |
+//!
+//! If a server without its flag has stored plaintext, the manager adds `identity` for reading, and rewrites the value.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,8 @@
 //! Finds stored values whose key has the name of a managed key, but other bytes.
 //!
 //! A server's watch cache can hide them from every list, so the manager decrypts what the audit reads.
+//!
+//! It decrypts only values whose keys have a Secret or a bundle, and counts the others by name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

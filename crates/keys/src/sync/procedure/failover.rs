@@ -1,4 +1,6 @@
 //! Performs the steps of `coffer sync failover`.
+//!
+//! A failover pauses rotation, marks the Active as a Standby, stops the replicators and deletes the Standby's marker.
 
 use std::sync::Arc;
 use std::time::Duration;

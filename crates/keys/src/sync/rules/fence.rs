@@ -1,4 +1,7 @@
 //! The admission policy that keeps a Standby from running Jobs, and the test that it is in effect.
+//!
+//! The policy reads the marker, which is a ConfigMap. If the policy is deleted, kube-apiserver stops noticing the
+//! marker until it restarts, so the policy is only ever updated in place.
 
 use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS};
 use serde::de::IgnoredAny;

@@ -1,4 +1,12 @@
 //! Combines a Standby's own settings with those that the source had as a Standby.
+//!
+//! | The new Standby has | Result |
+//! |---|---|
+//! | the default `--local-namespaces` | The inherited list replaces it. |
+//! | another list | The namespaces of both lists stay local. A default list is not inherited. |
+//! | an ignore rule or local namespace that the old one lacked | It wins over an inherited sync rule. |
+//! | an allow list | It replaces an inherited allow list. |
+//! | a sync rule with the key or prefix of an inherited ignore rule | It cancels that rule. |
 
 use std::collections::{BTreeMap, BTreeSet};
 

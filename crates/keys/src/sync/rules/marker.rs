@@ -1,4 +1,7 @@
 //! The replicator's flags and inherited rules in the Standby's marker, for commands that do not read etcd.
+//!
+//! `sync explain` applies the inherited rules, and the replicator's rule flags unless it is given its own. It knows
+//! neither if they exceed 64 KiB.
 
 use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey};
 use serde_json::{Value as Json, json};

@@ -27,6 +27,8 @@ const AXIS = 17;
 
 /** @type {Record<string, Tone>} */
 const OUTCOMES = { InProgress: "inProgress", Finished: "current", Halted: "stale", Undone: "warning" };
+/** @type {Record<string, string>} */
+const OUTCOME_LABELS = { InProgress: "in progress", Halted: "stalled" };
 
 /** @param {Lifetimes} lifetimes */
 export function chart(lifetimes) {
@@ -88,10 +90,7 @@ export function legend() {
 export function historyTable(history) {
   const row = (/** @type {HistoryEntry} */ it) => [
     `Generation ${it.generation}`,
-    badge(
-      OUTCOMES[it.outcome] ?? "neutral",
-      it.outcome === "InProgress" ? "in progress" : it.outcome.toLowerCase(),
-    ),
+    badge(OUTCOMES[it.outcome] ?? "neutral", OUTCOME_LABELS[it.outcome] ?? it.outcome.toLowerCase()),
     it.trigger.toLowerCase(),
     dateAndTime(it.delivered),
     it.retired && dateAndTime(it.retired),

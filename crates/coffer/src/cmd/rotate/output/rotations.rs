@@ -1,6 +1,7 @@
 //! The list of rotations, and the history of one.
 
 use coffer_inventory::text::span;
+use coffer_model::annotations::history::Outcome;
 use coffer_model::annotations::rotation::Rotation;
 use coffer_model::eso::Condition;
 use coffer_types::terminal::{columns, printable};
@@ -49,7 +50,10 @@ pub(crate) fn history(record: &Rotation, now: Timestamp) -> String {
             &format!("{:?}", entry.trigger),
             &or_dash(entry.finished.map(|end| between(entry.delivered, end))),
             &entry.restarts.to_string(),
-            &format!("{:?}", entry.outcome),
+            &match entry.outcome {
+                Outcome::Halted => "Stalled".to_owned(),
+                other => format!("{other:?}"),
+            },
         ])
     }));
     let next = match record.next {

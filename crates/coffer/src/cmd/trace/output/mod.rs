@@ -207,9 +207,9 @@ impl Printer {
         self.marked(mark, line);
     }
 
-    fn change(&mut self, subject: &str, UnderWay { standing, title, message, fix, .. }: &UnderWay) {
+    fn change(&mut self, subject: &str, UnderWay { standing, kind, message, fix, .. }: &UnderWay) {
         let next = if fix.is_empty() { "" } else { "; see: " };
-        self.finding(*standing, &format!("{subject}{title}: {message}{next}{fix}"));
+        self.finding(*standing, &format!("{subject}{}: {message}{next}{fix}", kind.label()));
     }
 
     fn heading(&mut self, heading: &'static str) {

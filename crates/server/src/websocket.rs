@@ -1,6 +1,6 @@
 //! The server's side of a WebSocket that only sends, as a watch does.
 //!
-//! The handshake has the rules of `golang.org/x/net/websocket`, which kube-apiserver uses.
+//! The handshake has the rules of `golang.org/x/net/websocket`, which kube-apiserver uses. These cases differ:
 //!
 //! | Case | Upstream | Coffer |
 //! |---|---|---|

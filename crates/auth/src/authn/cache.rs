@@ -1,6 +1,4 @@
 //! A short-lived cache of the users that tokens belong to.
-//!
-//! It holds at most 4,096 tokens.
 
 use std::collections::HashMap;
 use std::sync::Arc;

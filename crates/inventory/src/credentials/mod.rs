@@ -2,7 +2,7 @@
 //!
 //! `find` builds on this to classify all values of a Secret, with the names of `kind` and the times of `validity`.
 //!
-//! These credentials inside a value are searched for alone:
+//! It recognizes:
 //!
 //! - the passwords of URLs and of `USER:PASSWORD@`;
 //! - a token in a URL, as in `https://TOKEN@host`, if it has at least 16 bytes and a digit;

@@ -1,6 +1,4 @@
-//! Compares the keys that a backup uses with those that its escrow lists. This needs no identity.
-//!
-//! `snapshot save` and `audit --snapshot` therefore compare only the names of keys.
+//! Compares the keys that a backup uses with those that its escrow lists, by name. This needs no identity.
 
 use coffer_crypto::Provider;
 use serde::Serialize;

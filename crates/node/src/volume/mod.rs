@@ -1,12 +1,10 @@
 //! Volumes: which files Secrets, ConfigMaps and tokens become, and how they are written to a tmpfs atomically.
 //!
-//! Differences from the kubelet:
-//!
-//! - **Old version of a volume.** The kubelet: removed immediately; a concurrent reader can miss a file. Coffer: kept
-//!   for 2 s, at most three versions.
-//! - **Mode of a volume's root directory, except for an `emptyDir`.** The kubelet: `1777`, or `3777` with the group of
-//!   `fsGroup`. Coffer: `0755` and `root:root`.
-//! - **`configMap` volumes.** The kubelet: on disk. Coffer: on the pod's tmpfs.
+//! | Case | Kubelet | Coffer |
+//! |---|---|---|
+//! | old version of a volume | removed at once, so a reader can miss a file | kept for 2 s, at most three versions |
+//! | root directory, except of an `emptyDir` | `1777`, or `3777` with the group of `fsGroup` | `0755` and `root:root` |
+//! | `configMap` volumes | on disk | on the pod's tmpfs |
 //!
 //! Containers mount that root directory read-only, so only the node needs to write to it. The files' modes and owners
 //! are the kubelet's.

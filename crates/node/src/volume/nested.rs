@@ -4,13 +4,11 @@
 //! with that version, and the kernel would detach the mounts. All containers of a pod share the volume's directory,
 //! so a mount point covers the volume's file at its path for each of them.
 //!
-//! Differences from the kubelet:
-//!
-//! - **Mount inside a directory of another volume.** The kubelet: hides the outer volume's files in that directory.
-//!   Coffer: they stay, except at the mount's own path.
-//! - **File mounted over a file of another volume.** The kubelet: the container does not start. Coffer: it starts, and
-//!   reads the inner file.
-//! - **Mount point that hides a file from another container.** The kubelet: the file is missing. Coffer: `FailedMount`.
+//! | Case | Kubelet | Coffer |
+//! |---|---|---|
+//! | mount inside a directory of another volume | hides that directory's files | hides only the mount's own path |
+//! | file mounted over a file of another volume | the container does not start | it starts, and reads the inner file |
+//! | mount point that hides a file from another container | the file is missing | `FailedMount` |
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};

@@ -2,8 +2,6 @@
 //!
 //! The target lists the entries that were skipped when it was written. They gave it no value, so their absence loses
 //! nothing. Any other entry that is skipped now has vanished from its store or is new.
-//!
-//! The target records up to 1,000 absent entries. Any further one counts as newly absent at each refresh.
 
 use std::collections::HashSet;
 

@@ -1,7 +1,4 @@
 //! How old the credential in a Secret is, and how that is known. Pure. Times are Unix seconds.
-//!
-//! In an overview, a Secret's age is that of its oldest key whose name suggests a credential, or else of its newest
-//! key.
 
 use std::collections::{BTreeMap, BTreeSet};
 

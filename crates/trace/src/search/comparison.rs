@@ -3,21 +3,23 @@
 //! The ExternalSecret is rendered and the result compared with the Secret, whichever operator wrote it. The data is
 //! compared, but no labels or annotations.
 //!
-//! The verdict in each situation:
+//! The Secret is *stale* if:
 //!
-//! - A used value differs, or was deleted from the store and is still in the Secret. Verdict: stale.
-//! - The ExternalSecret pins a version, which the Secret has. Verdict: current, with a warning. If the newest version
-//!   has other values or cannot be read, a wait needs an acknowledgement.
-//! - The sync failed, or the Secret was edited after it. Verdict: stale.
-//! - The sync is late by another interval, counted as at least 15 s and at most 5 min. Verdict: stale, as overdue.
-//! - The store is sealed, unsupported or silent for 20 s; or the caller may not read it, its credentials or the
-//!   ExternalSecret. Verdict: unknown.
-//! - No other key differs, and one depends on randomness or the time; or the template gets values from both a generator
-//!   and a store. Verdict: unknown.
-//! - Another controller owns the Secret, such as a `SealedSecret`. Verdict: unknown, with the owner's name.
-//! - A generated key cannot be told from one that has changed in the store, because the provenance annotation is
-//!   missing. Verdict: unknown.
-//! - A value comes from a generator. Verdict: not checked, nor is a template around it; no generator is run.
+//! - a used value differs, or was deleted from the store and is still in the Secret;
+//! - the sync failed, or the Secret was edited after it;
+//! - the sync is overdue by another interval, counted as at least 15 s and at most 5 min.
+//!
+//! The verdict is *unknown* if:
+//!
+//! - the store is sealed, unsupported or silent for 20 s;
+//! - the caller may not read the store, its credentials or the ExternalSecret;
+//! - no other key differs, and one depends on randomness or the time;
+//! - the template gets values from both a generator and a store;
+//! - another controller owns the Secret, such as a `SealedSecret`;
+//! - without the provenance annotation, a generated key cannot be told from one that has changed in the store.
+//!
+//! A pinned version that the Secret has is *current*, with a warning. If the newest version has other values or cannot
+//! be read, a wait needs an acknowledgement. No generator is run, so its values and their templates are *not checked*.
 
 use std::sync::Arc;
 

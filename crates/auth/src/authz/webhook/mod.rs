@@ -1,6 +1,4 @@
 //! Authorization by a remote service that evaluates SubjectAccessReviews.
-//!
-//! Each webhook caches at most 8,192 decisions.
 
 mod metrics;
 mod spec;

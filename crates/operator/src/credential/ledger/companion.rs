@@ -10,8 +10,8 @@
 //! It keeps eight generations and 1 MiB, so a target can have about 300 KiB. Above 250 KiB, it may drop the oldest good
 //! value of an unfinished rotation.
 //!
-//! Only the ExternalSecret that owns a companion overwrites or deletes it. A deletion also needs that
-//! `coffer.dev/retire` is gone, that no rotation or undo is under way, and that no credential needs the values.
+//! Only the ExternalSecret that owns a companion overwrites or deletes it. It is deleted only once `coffer.dev/retire`
+//! is gone, no rotation or undo is under way, and no credential needs the values.
 
 use std::collections::BTreeMap;
 

@@ -76,16 +76,26 @@ fn libraries(platform: Platform, binary: &Path) -> anyhow::Result<BTreeMap<PathB
         binary.display()
     );
     let mut libraries = listed(str::from_utf8(&output.stdout)?)?;
-    let locate = |path: &Path| {
-        let relative = path.strip_prefix("/").unwrap_or(path);
-        (relative.to_owned(), root.join(relative))
+    let relative = |path: &Path| path.strip_prefix("/").unwrap_or(path).to_owned();
+    let Some(libc) = libraries.iter().find(|library| library.ends_with("libc.so.6")).cloned() else {
+        anyhow::ensure!(libraries.is_empty(), "{} is neither static nor linked to glibc", binary.display());
+        return Ok(BTreeMap::new());
     };
-    if let Some(libc) = libraries.iter().find(|library| library.ends_with("libc.so.6")).cloned() {
-        libraries.extend(
-            RESOLVERS.iter().map(|name| libc.with_file_name(name)).filter(|path| locate(path).1.exists()),
-        );
+    let resolvers = RESOLVERS.iter().map(|name| libc.with_file_name(name));
+    libraries.extend(resolvers.filter(|path| root.join(relative(path)).exists()));
+    Ok(libraries
+        .iter()
+        .map(|path| (relative(&path_in_image(path, &libc)), root.join(relative(path))))
+        .collect())
+}
+
+/// The binary names its loader by path. The image has no `ld.so.cache`, so that loader finds a library only in its own
+/// directories, of which that of `libc` is one.
+pub(super) fn path_in_image(library: &Path, libc: &Path) -> PathBuf {
+    match library.file_name() {
+        Some(name) if !name.to_string_lossy().starts_with("ld-") => libc.with_file_name(name),
+        _ => library.to_owned(),
     }
-    Ok(libraries.iter().map(|path| locate(path)).collect())
 }
 
 /// The paths in the output of ldd.

@@ -148,6 +148,18 @@ fn the_image_runs_its_binary_as_a_user_with_libraries_and_roots() {
 }
 
 #[test]
+fn the_image_has_each_library_where_its_loader_finds_it_without_a_cache() {
+    let libc = Path::new("/lib/x86_64-linux-gnu/libc.so.6");
+    for (library, expected) in [
+        ("/opt/gcc/lib/libgcc_s.so.1", "/lib/x86_64-linux-gnu/libgcc_s.so.1"),
+        ("/lib/x86_64-linux-gnu/libm.so.6", "/lib/x86_64-linux-gnu/libm.so.6"),
+        ("/lib64/ld-linux-x86-64.so.2", "/lib64/ld-linux-x86-64.so.2"),
+    ] {
+        assert_eq!(image::path_in_image(Path::new(library), libc), Path::new(expected));
+    }
+}
+
+#[test]
 fn the_dockerfile_configures_the_same_container() {
     let layout = entries(&image::archive(&[(HOST, Tree::default())], TIME).unwrap());
     let documents = layout.values().filter_map(|(_, content)| serde_json::from_slice::<Value>(content).ok());

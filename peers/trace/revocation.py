@@ -25,7 +25,8 @@ def wait(name: str, seconds: int) -> tuple[int, Any]:
     with tempfile.NamedTemporaryFile("w") as file:
         file.write(marked(name, "old"))
         file.flush()
-        flags = ["--wait", "--verify", f"--old-value-file={file.name}", f"--timeout={seconds}s"]
+        # Without --files-reread, the start of a pod with a volume would hold the wait, whatever its process has.
+        flags = ["--wait", "--verify", "--files-reread", f"--old-value-file={file.name}", f"--timeout={seconds}s"]
         return coffer("trace", "-n", NAMESPACE, f"secret/{name}", *flags)
 
 

@@ -399,7 +399,7 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
 
     if rotation.isolated {
         text += "\nNot checked: hand-made copies in other namespaces of a short value, or inside a longer text, \
-                 because this one is isolated. An administrator finds them with coffer trace.";
+                 because this namespace is isolated. An administrator finds them with coffer trace.";
     }
     // Name the keys that the rotation has left unchanged, except public ones such as a host or a port, which are not
     // expected to change.

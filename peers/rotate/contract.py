@@ -106,7 +106,7 @@ def role(stack: ExitStack, api: str, name: str, logs: Path) -> Issuer:
     ]
     if server.engine == "postgresql":
         mistakes += [
-            ("role", {"role": None, "user": team.role}),
+            ("set role instead of user", {"role": None, "user": team.role}),
             ("requireOnServer", {"tls": {"requireOnServer": True}}),
             ("passwordFormat", {"passwordFormat": "plain", "tls": {"mode": "disable"}}),
         ]

@@ -12,6 +12,16 @@ async fn lock(server: Box<dyn Connection>, user: &str) -> Result<Box<dyn OnePass
     Ok(server)
 }
 
+/// Fails for a role without `LOGIN`. No login could confirm its new password, so the change would never finish.
+pub(super) async fn require_login(server: &mut dyn Connection, user: &str) -> Result<()> {
+    if server.accounts(user, "").await?.iter().any(|it| it.name == user && !it.is_enabled) {
+        return Err(config(format!(
+            "the user {user:?} may not log in. Give it LOGIN, or set role instead of user for two logins that act as it"
+        )));
+    }
+    Ok(())
+}
+
 /// Waits for any change that is under way, and fails if the administrator could not make another.
 pub(super) async fn check_issue(server: Box<dyn Connection>, user: &str) -> Result<()> {
     let mut server = lock(server, user).await?;

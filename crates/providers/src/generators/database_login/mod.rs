@@ -112,7 +112,14 @@ impl GeneratorBackend for DatabaseLogin {
                 administer(spec, context, work).await?
             }
             Some(user) if spec.has_one_slot() => {
-                administer(spec, context, |server| in_place::check_issue(server, user)).await?;
+                let work = |mut server: Box<dyn Connection>| async move {
+                    // A leaked password has to end before somebody enables the account again.
+                    if !claim.is_emergency {
+                        in_place::require_login(&mut *server, user).await?;
+                    }
+                    in_place::check_issue(server, user).await
+                };
+                administer(spec, context, work).await?;
                 user.clone()
             }
             Some(user) => {

@@ -39,6 +39,10 @@ class Account(Team):
         (row,) = self.server.query(f"SELECT User_attributes FROM user {own}")
         return [self.role] * (2 if "additional_password" in row else 1)
 
+    def is_original(self, login: dict[str, str]) -> bool:
+        """An undo keeps the server's address, which the takeover has added."""
+        return {key: value for key, value in login.items() if key not in ("host", "port")} == self.original
+
     def adopt(self) -> dict[str, str]:
         """Starts from a target with the original password, and returns its successor."""
         self.create("Secret", "db", stringData=self.original)
@@ -76,13 +80,13 @@ def undone_takeover(api: str, server: Server) -> None:
         first = team.next_login(team.original)
         until("the search", lambda: "Secret/copy" in str(team.record()))
         team.rotate("--undo", "--wait")
-        assert team.settle() == team.original and not team.accepts(first)
+        assert team.is_original(team.settle()) and not team.accepts(first)
 
         team.add_external_secret("second")
         until("the refusal", lambda: "rotates the user" in str(team.send("GET", "ExternalSecret", "second")))
         team.send("DELETE", "Secret", "copy")
         team.rotate("--wait")
-        assert team.settle() != team.original and not team.accepts(team.original)
+        assert not team.is_original(team.settle()) and not team.accepts(team.original)
 
 
 def undone_start(api: str, server: Server) -> None:
@@ -102,10 +106,10 @@ def undone_start(api: str, server: Server) -> None:
         team.rotate("--undo", "--wait")
         team.send("DELETE", "Secret", "copy")
         team.send("DELETE", "SecretStore", "team")
-        assert team.settle() == team.original and not team.accepts(undone)
+        assert team.is_original(team.settle()) and not team.accepts(undone)
 
         team.rotate("--wait")
-        assert team.settle() != team.original and not team.accepts(team.original)
+        assert not team.is_original(team.settle()) and not team.accepts(team.original)
         team.check_secrecy()
 
 

@@ -81,10 +81,10 @@ def cloned(api: str, server: Server) -> None:
         original = team.settle()
         records = roles.run("kubectl", "get", "secrets,generatorstates", "-oname", f"--namespace={team.name}").split()
         with second_cluster(team, *records, "configmap/ca", "databaselogin/db", "es/db") as clone:
-            # Until the restored generation has left the record, an emergency names it and exits with 1.
             clone.rotate("--wait")
             clone.rotate("--wait")
-            clone.rotate("--emergency", "--wait")
+            # The restored login still works, so an emergency is incomplete even after it has left the record.
+            assert f"--revoke-leftover {original['username']}" in clone.rotate("--emergency", "--wait", code=1)
             assert server.accepts(clone.login())
             clone.uninstall()
         assert team.settle() == original

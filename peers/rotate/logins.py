@@ -71,6 +71,9 @@ def generated(case: Case) -> None:
     case.kubectl("annotate", "externalsecret/db", *map("=".join, CHECK.items()))
     case.check("the check rejects the next", "has rejected the new" in case.run(code=124, timeout=15).stdout, True)
     case.check("the target has the working password", password() == good, True)
+    # No store has a generated password, so the operator keeps the one that it has replaced.
+    case.check_secrecy("Secret/db.replaced")
+    case.kubectl("delete", "secret", "db.replaced")
 
 
 def one_password(case: Case) -> None:

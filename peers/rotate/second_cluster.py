@@ -39,18 +39,19 @@ class SecondCluster(ExitStack):
         self.run("kubectl", "wait", "--for=condition=Ready", f"--timeout={TIMEOUT}s", "es/db")
         until("the record", lambda: self.run("kubectl", "get", "secret/db.previous", "--ignore-not-found"))
 
-    def run(self, *command: str, given: Json | None = None) -> str:
+    def run(self, *command: str, given: Json | None = None, code: int = 0) -> str:
+        """Returns the command's output, or its messages if it is expected to fail."""
         line = [*command, *self.flags]
         done = subprocess.run(line, input=json.dumps(given), capture_output=True, text=True, check=False)
-        assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-        return done.stdout
+        assert done.returncode == code, f"{command}: {done.stdout}{done.stderr}"
+        return done.stderr if code else done.stdout
 
     def login(self) -> dict[str, str]:
         data = json.loads(self.run("kubectl", "get", "secret/db", "-ojson"))["data"]
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
-    def rotate(self, *flags: str) -> str:
-        return self.run(COFFER, "rotate", "es/db", f"--timeout={TIMEOUT}s", *flags)
+    def rotate(self, *flags: str, code: int = 0) -> str:
+        return self.run(COFFER, "rotate", "es/db", f"--timeout={TIMEOUT}s", *flags, code=code)
 
     def uninstall(self) -> None:
         """Deletes the ExternalSecret and every record, including the restored ones."""

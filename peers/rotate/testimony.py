@@ -161,7 +161,9 @@ def brief_sessions(api: str, server: Server) -> None:
         first = team.settle()
         with repeating(lambda: server.attempt(pause(server, 0.2), first), 5):
             assert "may have saved that login" in team.rotate("--wait", code=1)
-            assert reason(team) == STALLED and server.accepts(first)
+            # The command reads the record, which the Rotation follows.
+            until("the stall", lambda: reason(team) == STALLED)
+            assert server.accepts(first)
 
             team.send("PATCH", "ExternalSecret", "db", {"metadata": {"annotations": {"coffer.dev/retire-after": "1m"}}})
             until("the deadline", lambda: not server.accepts(first))

@@ -107,8 +107,8 @@ def check_stalled(case: Case, viewer: str) -> None:
 
 
 def check_lists(case: Case, viewer: str, expected: list[str]) -> None:
-    # The command also looks for the operator's Lease, and must work although a viewer may not list Leases.
-    with roles.expect_denied(is_viewers_list_of_leases):
+    # The command also looks for the operator's Lease and for a stall's cause, and must work without either.
+    with roles.expect_denied(is_optional_read):
         tables = {"kubectl": kubectl("get", "rotations", "-A", viewer), "coffer": list_rotations(viewer)}
         listed = listed_status(case, viewer)
 
@@ -119,8 +119,10 @@ def check_lists(case: Case, viewer: str, expected: list[str]) -> None:
     assert listed["history"] == status(case)["history"]
 
 
-def is_viewers_list_of_leases(request: roles.Request) -> bool:
-    return request.account.endswith(":viewer") and request.verb == "list" and request.path.endswith("/leases")
+def is_optional_read(request: roles.Request) -> bool:
+    reads = [("list", "/leases"), ("get", ".previous")]
+    is_listed = any(request.verb == verb and request.path.endswith(end) for verb, end in reads)
+    return request.account.endswith(":viewer") and is_listed
 
 
 def check_history(case: Case) -> None:

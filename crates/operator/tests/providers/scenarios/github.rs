@@ -47,7 +47,7 @@ pub(crate) fn scenario() -> Scenario {
         "Coffer checks access for a ClusterSecretStore too, and before it trusts a 404",
     );
     scenario.differs(
-        "state organization/(CLUSTER|WHOLE)",
+        "state organization/(CLUSTER|ENTERPRISE|WHOLE)",
         "Coffer keeps a new secret from the public repositories",
     );
     scenario.differs_in_validation_reason();

@@ -4,6 +4,7 @@ import base64
 import re
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from databases import MANAGER, Server
 from processes import until
@@ -102,13 +103,37 @@ def fixed_user(api: str, server: Server) -> None:
         team.check_secrecy()
 
 
+def disabled_user(api: str, server: Server) -> None:
+    """Only an emergency changes the password of a user without LOGIN, so that the leaked one never works again."""
+    with Application(api, server, "nologin") as team:
+        team.create("Secret", "db", stringData=team.values())
+        manifests, advice = team.set_up("secret/db", "--in-place")
+        team.create_administrator(advice)
+        team.apply(manifests)
+        team.rotate("--status", "--after-generation=1", "--wait")
+        leaked = team.delivered()
+
+        server.query(f"ALTER ROLE {team.role} NOLOGIN")
+        team.refresh()
+        team.reports("may not log in")
+        assert not team.send("GET", "Secret", "db.changing")
+        with ThreadPoolExecutor() as pool:
+            emergency = pool.submit(team.rotate, "--emergency", "--wait")
+            until(
+                "the change", lambda: "has confirmed the new password" in str(team.send("GET", "ExternalSecret", "db"))
+            )
+            server.query(f"ALTER ROLE {team.role} LOGIN")
+            assert not team.accepts(leaked)
+            emergency.result()
+        assert team.accepts(team.delivered())
+
+
 def busy_administrator(api: str, server: Server) -> None:
     """The administrator rotates with the manifests of `coffer setup` while 20 logins are due, and no login fails."""
     with Application(api, server, "busy") as team:
         admin = {"username": "busy_admin", "password": "Made-up-password-of-busy"}
-        # After an edit, the other cases' copies of the earlier password would hold the rotation.
-        team.send("DELETE", "Secret", "admin")
-        team.create("Secret", "admin", stringData=admin)
+        # The Secret `admin` has had the password of the other cases, whose copies would hold its rotation.
+        team.create("Secret", "busy", stringData=admin)
         if server.engine == "postgresql":
             server.query(
                 f"SET log_statement = none; CREATE ROLE busy_admin LOGIN CREATEROLE PASSWORD '{admin['password']}'"
@@ -120,7 +145,7 @@ def busy_administrator(api: str, server: Server) -> None:
 
         names = [f"app{it}" for it in range(LOGINS)]
         spec = {"engine": server.engine, "host": server.host, "port": server.port, "database": team.role}
-        spec |= {"adminSecretRef": {"name": "admin"}, "tls": {"mode": "require"}}
+        spec |= {"adminSecretRef": {"name": "busy"}, "tls": {"mode": "require"}}
         for name in names:
             if server.engine == "postgresql":
                 server.query(f"CREATE ROLE busy_{name} ADMIN busy_admin")
@@ -134,7 +159,7 @@ def busy_administrator(api: str, server: Server) -> None:
             )
 
         def logins() -> list[dict[str, str]]:
-            data = [(team.send("GET", "Secret", it) or {}).get("data", {}) for it in ["admin", *names]]
+            data = [(team.send("GET", "Secret", it) or {}).get("data", {}) for it in ["busy", *names]]
             return [
                 {key: base64.b64decode(value).decode() for key, value in it.items()} | {"database": team.role}
                 for it in data
@@ -146,14 +171,14 @@ def busy_administrator(api: str, server: Server) -> None:
             return are_done and all(old != new for old, new in zip(earlier, logins(), strict=False))
 
         earlier, log_start = logins(), len(server.log.read_text(errors="replace"))
-        team.apply(team.set_up("secret/admin")[0].replace("keep-for: 24h", "keep-for: 1s"))
+        team.apply(team.set_up("secret/busy")[0].replace("keep-for: 24h", "keep-for: 1s"))
         until("the takeover", lambda: have_rotated(earlier[:1]))
 
-        command = [COFFER, "rotate", "es/admin", "-n", team.name, "--emergency", "--dry-run"]
+        command = [COFFER, "rotate", "es/busy", "-n", team.name, "--emergency", "--dry-run"]
         assert "every holder: none was found" in (plan := subprocess.check_output(command, text=True)), plan
 
         earlier = logins()
-        for name in [*names[: LOGINS // 2], "admin", *names[LOGINS // 2 :]]:
+        for name in [*names[: LOGINS // 2], "busy", *names[LOGINS // 2 :]]:
             team.send("PATCH", "ExternalSecret", name, {"metadata": {"annotations": {"force-sync": str(time.time())}}})
         until("the rotations", lambda: have_rotated(earlier))
 
@@ -165,5 +190,5 @@ def busy_administrator(api: str, server: Server) -> None:
         assert all(map(team.accepts, logins())) and not any(map(team.accepts, earlier))
 
 
-CASES = [killed_in_place, fixed_user, busy_administrator]
-ENGINES = {it.__name__: "postgresql" for it in [killed_in_place, fixed_user]}
+CASES = [killed_in_place, fixed_user, disabled_user, busy_administrator]
+ENGINES = {it.__name__: "postgresql" for it in [killed_in_place, fixed_user, disabled_user]}

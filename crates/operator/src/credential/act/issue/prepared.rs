@@ -157,15 +157,16 @@ impl Run {
         Ok(())
     }
 
-    /// Whether the generator creates a separate login for each credential, and an emergency rotation names one of the
-    /// owner's as leaked. This is false for the passwords of one account, which inherit no settings from each other.
+    /// Whether an emergency rotation names one of the owner's credentials as leaked. This is false for an account with
+    /// two passwords, whose generator issues in the same way then.
     fn replaces_leaked_login(&self, resolved: &Resolved) -> bool {
         let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
             (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
         });
-        let has_logins = resolved.generator().capacity().is_some()
-            && resolved.generator().account(resolved.spec()).is_none();
-        has_logins && own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record))
+        let (generator, spec) = (resolved.generator(), resolved.spec());
+        let has_logins = generator.capacity().is_some() && generator.account(spec).is_none();
+        (has_logins || generator.changes_in_place(spec))
+            && own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record))
     }
 
     /// Reports a generator's warning as an event of the owner, and in the log, which outlasts the event.

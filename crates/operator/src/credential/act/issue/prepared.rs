@@ -163,7 +163,8 @@ impl Run {
         let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
             (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
         });
-        let (generator, spec) = (resolved.generator(), resolved.spec());
+        let generator = resolved.generator();
+        let spec = resolved.spec();
         let has_logins = generator.capacity().is_some() && generator.account(spec).is_none();
         (has_logins || generator.changes_in_place(spec))
             && own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record))

@@ -99,26 +99,32 @@ impl Quantity {
     /// Returns the sum, in the notation of `self`, or of `other` if `self` is zero. It is `None` if aligning the
     /// two numbers would take more than 4,096 digits.
     pub fn add(&self, other: &Quantity) -> Option<Self> {
-        let format = if self.sign() == 0 { other.format } else { self.format };
-        if let (Number::Fast { .. }, Number::Fast { .. }) = (&self.number, &other.number)
-            && let Some(number) = fast_sum(&self.number, &other.number)
-        {
-            return Some(Self { number, format, text: None });
-        }
-        let number = Number::Long(self.number.decimal().add(&other.number.decimal())?);
-        Some(Self { number, format, text: None })
+        let number = match fast_sum(&self.number, &other.number) {
+            Some(number) => number,
+            None => Number::Long(self.number.decimal().add(&other.number.decimal())?),
+        };
+        Some(self.result(number, other))
     }
 
     /// Returns the difference, in the notation of `self`, or of `other` if `self` is zero. It is `None` if aligning the
     /// two numbers would take more than 4,096 digits.
     pub fn sub(&self, other: &Quantity) -> Option<Self> {
-        let number = match &other.number {
-            Number::Fast { value, exponent } => {
-                Number::Fast { value: value.wrapping_neg(), exponent: *exponent }
-            }
-            Number::Long(number) => Number::Long(Decimal { negative: !number.negative, ..number.clone() }),
-        };
-        self.add(&Self { number, format: other.format, text: None })
+        // As upstream, the negation of the smallest integer wraps only if the result then fits into 64 bits.
+        if let Number::Fast { value, exponent } = other.number
+            && let Some(number) =
+                fast_sum(&self.number, &Number::Fast { value: value.wrapping_neg(), exponent })
+        {
+            return Some(self.result(number, other));
+        }
+        let mut negated = other.number.decimal();
+        negated.negative = !negated.negative;
+        Some(self.result(Number::Long(self.number.decimal().add(&negated)?), other))
+    }
+
+    /// Gives `number` the notation of `self`, or of the `other` operand if `self` is zero.
+    fn result(&self, number: Number, other: &Quantity) -> Self {
+        let format = if self.sign() == 0 { other.format } else { self.format };
+        Self { number, format, text: None }
     }
 
     /// Returns -1, 0 or 1 for a negative, zero or positive quantity.
@@ -371,6 +377,12 @@ mod tests {
             assert_eq!(sum.to_string(), expected, "{one} + {two}");
             assert_eq!(sum.sub(&quantity(two)).expect("fits"), quantity(one), "{one} + {two} - {two}");
         }
+    }
+
+    #[test]
+    fn a_difference_beyond_64_bits_is_exact_for_the_smallest_integer() {
+        let difference = quantity("1500m").sub(&Quantity::from_integer(i64::MIN)).expect("fits");
+        assert_eq!(difference.to_string(), "9223372036854775809500m");
     }
 
     #[test]

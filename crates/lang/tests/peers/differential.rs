@@ -23,6 +23,10 @@ const TYPE_IN_VARIABLE: &str = "program instantiation failed: reference to undef
 const UNCAUGHT: &str = "panic: ";
 /// How upstream reports a panic that it caught during an evaluation.
 const PANIC: &str = "internal error: interface conversion: ";
+/// The end of Coffer's error at its limit on memory, which upstream does not have.
+const MEMORY_LIMIT: &str = "values need too much memory";
+/// The cost above which an expression may reach that limit. Upstream charges 1 for each element that it creates.
+const COST_OF_LARGE_VALUES: u64 = 100_000;
 /// How many expressions every run compares.
 const EXPRESSIONS: u64 = 300;
 
@@ -96,6 +100,10 @@ fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Opti
     if error.starts_with(PANIC) {
         // Upstream computes the cost of sorting before it checks that the argument is a list.
         return given.error.is_none().then(|| format!("{tree}\n  has a value, upstream panics"));
+    }
+    let has_large_values = wanted["actual"].as_u64().is_some_and(|cost| COST_OF_LARGE_VALUES < cost);
+    if has_large_values && given.error.as_ref().is_some_and(|it| it.ends_with(MEMORY_LIMIT)) {
+        return None;
     }
     let mut failures = Failures::default();
     failures.compare_with(&case, &wanted, &given);

@@ -382,6 +382,8 @@ class Delivery(Case):
 
     def test_coffer_run_polls_quietly_with_only_the_permission_get(self):
         secret("db", k=f"{MARK}-1")
+        # The scheduler may create a Lease, but neither change nor delete it.
+        self.addCleanup(output, "kubectl", "delete", "leases", "--all")
         output("kubectl", "create", "role", "get", "--verb=get", "--resource=secrets")
         output("kubectl", "create", "rolebinding", "get", "--role=get", "--user=system:kube-scheduler")
         until(lambda: "yes" in output("kubectl", "auth", "can-i", "get", "secrets", "--as=system:kube-scheduler"))
@@ -396,7 +398,7 @@ class Delivery(Case):
                 run.terminate()
         self.assertEqual(run.returncode, 0)
         self.assertIn("cannot list", lines[0])
-        self.assertLessEqual(len(lines), 2, lines)
+        self.assertLessEqual(sum("cannot announce the command" not in line for line in lines), 2, lines)
 
     def test_a_kubelets_root_directory_is_refused(self):
         (CLUSTER / "other/plugins_registry").mkdir(parents=True)

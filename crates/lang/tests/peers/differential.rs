@@ -25,7 +25,8 @@ const UNCAUGHT: &str = "panic: ";
 const PANIC: &str = "internal error: interface conversion: ";
 /// The end of Coffer's error at its limit on memory, which upstream does not have.
 const MEMORY_LIMIT: &str = "values need too much memory";
-/// The cost above which an expression may reach that limit. Upstream charges 1 for each element that it creates.
+/// The cost above which an expression may reach that limit of 12 MiB. Upstream charges 1 for each element that it
+/// creates, so this allows about 125 bytes for an element.
 const COST_OF_LARGE_VALUES: u64 = 100_000;
 /// How many expressions every run compares.
 const EXPRESSIONS: u64 = 300;

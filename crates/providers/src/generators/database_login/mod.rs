@@ -113,7 +113,7 @@ impl GeneratorBackend for DatabaseLogin {
             }
             Some(user) if spec.has_one_slot() => {
                 let work = |mut server: Box<dyn Connection>| async move {
-                    // A leaked password has to end before somebody enables the account again.
+                    // An emergency skips this check, so that enabling the account does not revive a leaked password.
                     if !claim.is_emergency {
                         in_place::require_login(&mut *server, user).await?;
                     }

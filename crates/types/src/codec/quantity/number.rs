@@ -109,7 +109,7 @@ impl Quantity {
     /// Returns the difference, in the notation of `self`, or of `other` if `self` is zero. It is `None` if aligning the
     /// two numbers would take more than 4,096 digits.
     pub fn sub(&self, other: &Quantity) -> Option<Self> {
-        // As upstream, the negation of the smallest integer wraps only if the result then fits into 64 bits.
+        // As upstream, the 64-bit path negates `i64::MIN` to itself. The fallback is exact.
         if let Number::Fast { value, exponent } = other.number
             && let Some(number) =
                 fast_sum(&self.number, &Number::Fast { value: value.wrapping_neg(), exponent })
@@ -380,9 +380,10 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_beyond_64_bits_is_exact_for_the_smallest_integer() {
-        let difference = quantity("1500m").sub(&Quantity::from_integer(i64::MIN)).expect("fits");
-        assert_eq!(difference.to_string(), "9223372036854775809500m");
+    fn subtracting_the_smallest_integer_wraps_only_within_64_bits() {
+        let minus_smallest = |text| quantity(text).sub(&Quantity::from_integer(i64::MIN)).expect("fits");
+        assert_eq!(minus_smallest("1500m").to_string(), "9223372036854775809500m");
+        assert_eq!(minus_smallest("0").as_integer(), Some(i64::MIN));
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl Run {
         // After a leak, skip the activation if an earlier attempt's values already log in. Repeating it would drop the
         // settings taken over from the leaked login, which only a failed check justifies.
         if is_repeated
-            && self.replaces_leaked_login(resolved)
+            && self.replaces_leaked_credential(resolved)
             && resolved.check(&prepared.data, &context).await == Some(Outcome::Accepted)
         {
             return Ok(prepared.data);
@@ -157,9 +157,9 @@ impl Run {
         Ok(())
     }
 
-    /// Whether an emergency rotation names one of the owner's credentials as leaked. This is false for an account with
-    /// two passwords, whose generator issues in the same way then.
-    fn replaces_leaked_login(&self, resolved: &Resolved) -> bool {
+    /// Whether an emergency rotation names one of the owner's credentials as leaked. It is always false for an account
+    /// with two passwords, whose generator ignores emergencies.
+    fn replaces_leaked_credential(&self, resolved: &Resolved) -> bool {
         let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
             (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
         });
@@ -248,7 +248,7 @@ impl Run {
             Destination::Stores => owner.clone(),
         };
         let mut claim = Claim::new(owner, target);
-        claim.is_emergency = self.replaces_leaked_login(resolved);
+        claim.is_emergency = self.replaces_leaked_credential(resolved);
 
         let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => return Ok(prepared),

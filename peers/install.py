@@ -88,6 +88,7 @@ CONDA = {
     "mysqld": ("mysql-server=8.4.2", "bin/mysqld"),
     "node-26": ("nodejs=26.10.0", "bin/node"),
     "postgres-18": ("postgresql=18.6", "bin/postgres"),
+    "python-3.14": ("python=3.14.8", "bin/python3"),
     # PyPI has no build of mysqlclient for Linux. mysql-libs 9 lacks the authentication plugin that MariaDB uses.
     "python-drivers": (
         (
@@ -119,6 +120,8 @@ SDKS = {
     "python-dotenv": ["python-dotenv==1.2.5"],
     "volcengine-sdk": ["volcenginesdk-kms==5.0.54"],
 }
+# Those that need an older Python: name -> its name in CONDA. Keystone's elementpath 4 does not know Unicode 17.
+SDK_PYTHONS = {"barbican": "python-3.14"}
 # The last release of Coffer, built from the repository's history: name -> commit.
 RELEASES = {f"coffer-{commit}": commit for commit in ("23e8d210",)}
 # Programs from crates.io: name -> version.
@@ -341,10 +344,13 @@ def install_crate(name: str) -> None:
 
 
 def install_sdk(name: str) -> None:
-    launcher, prefix, key = BIN / name, CACHE / "sdk" / name, " ".join(SDKS[name])
+    launcher, prefix, older = BIN / name, CACHE / "sdk" / name, SDK_PYTHONS.get(name)
+    key = " ".join(filter(None, [older, *SDKS[name]]))
     if stamped(name, key, launcher):
         return
-    run([sys.executable, "-m", "venv", "--clear", str(prefix)])
+    if older:
+        install_conda(older)
+    run([str((BIN / older).resolve()) if older else sys.executable, "-m", "venv", "--clear", str(prefix)])
     run([str(prefix / "bin/pip"), "install", "--quiet", "--disable-pip-version-check", "--no-compile", *SDKS[name]])
     launcher.write_text(f'#!/bin/sh\nexec {shlex.quote(str(prefix / "bin/python3"))} "$@"\n')
     launcher.chmod(0o755)

@@ -193,7 +193,7 @@ pub(crate) enum Conformance {
         #[arg(allow_hyphen_values = true)]
         names: Vec<String>,
     },
-    /// Test providers against third-party servers, and their mocks with vendors' SDKs
+    /// Test providers against third-party servers, and their mocks with vendors' SDKs (needs micromamba)
     Witnesses {
         /// Defaults to all
         names: Vec<String>,

@@ -71,6 +71,8 @@ impl Pki {
         }
         parameters.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        // Python's clients require it.
+        parameters.use_authority_key_identifier_extension = true;
         let certificate = parameters.signed_by(&key, &self.issuer).expect("a certificate");
         std::fs::write(self.path(&format!("{file}.crt")), certificate.pem()).expect("written");
         std::fs::write(self.path(&format!("{file}.key")), key.serialize_pem()).expect("written");

@@ -40,6 +40,18 @@ pub enum Outcome {
     Refused,
 }
 
+impl Outcome {
+    /// The store's revision, if the answer has it.
+    pub(super) fn revision(&self) -> Option<Revision> {
+        match self {
+            Self::Txn(answer) => Some(answer.revision),
+            Self::Range(found) => Some(found.revision),
+            Self::Committed(revision) | Self::Listed(revision, _) => Some(*revision),
+            Self::Peek(_) | Self::Exists(_) | Self::Unknown | Self::Refused => None,
+        }
+    }
+}
+
 /// One call of one client.
 #[derive(Debug, Clone)]
 pub struct Call {

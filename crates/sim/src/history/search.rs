@@ -238,6 +238,11 @@ impl Search {
             if self.take_reads(history) || self.take_write(history) {
                 continue;
             }
+            // No further write can explain an answer from this revision or an earlier one.
+            let mut answered = self.open.iter().filter_map(|index| history.known[*index].outcome.revision());
+            if answered.any(|revision| revision <= self.model.revision()) {
+                return Step::Stuck(self.explain(history));
+            }
             let (mut guesses, mut likely): (Vec<usize>, usize) = (Vec::new(), 0);
             for (index, (call, txn)) in history.unknown.iter().enumerate() {
                 // Equal writes that both may come next are interchangeable: the one comes first whose

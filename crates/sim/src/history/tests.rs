@@ -163,6 +163,20 @@ fn lost_writes_are_searched_for() {
     assert_eq!(log.changes[2].events[0].kv.value, key("2"), "the last one is what was read");
 }
 
+/// Nobody sees the revision of a deletion, so every lost write is a candidate for it.
+#[test]
+fn a_guess_that_contradicts_a_read_is_taken_back_at_once() {
+    let mut world = World::new();
+    world.write(txn(vec![put("/a", "1")]), true);
+    for number in 0..30 {
+        world.push(Request::Txn(txn(vec![put(&format!("/{number}"), "lost")])), Outcome::Unknown);
+    }
+    world.write(txn(vec![Op::Delete { key: key("/a") }]), false);
+    world.read(all());
+    let log = linearize(1, &world.calls, &[]).expect("linearizable");
+    assert_eq!((log.end(), log.recovered), (3, 1));
+}
+
 /// What was lost with its process does not happen later.
 #[test]
 fn a_write_that_can_no_longer_happen_is_not_guessed() {

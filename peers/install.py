@@ -120,7 +120,8 @@ SDKS = {
     "python-dotenv": ["python-dotenv==1.2.5"],
     "volcengine-sdk": ["volcenginesdk-kms==5.0.54"],
 }
-# Those that need an older Python: name -> its name in CONDA. Keystone's elementpath 4 does not know Unicode 17.
+# SDKs that need an older Python: name -> key in CONDA. Keystone depends on elementpath 4, which rejects the
+# Unicode 17 of Python 3.15.
 SDK_PYTHONS = {"barbican": "python-3.14"}
 # The last release of Coffer, built from the repository's history: name -> commit.
 RELEASES = {f"coffer-{commit}": commit for commit in ("23e8d210",)}
@@ -345,7 +346,7 @@ def install_crate(name: str) -> None:
 
 def install_sdk(name: str) -> None:
     launcher, prefix, older = BIN / name, CACHE / "sdk" / name, SDK_PYTHONS.get(name)
-    key = " ".join(filter(None, [older, *SDKS[name]]))
+    key = " ".join([CONDA[older][0], *SDKS[name]] if older else SDKS[name])
     if stamped(name, key, launcher):
         return
     if older:

@@ -238,7 +238,7 @@ impl Search {
             if self.take_reads(history) || self.take_write(history) {
                 continue;
             }
-            // No further write can explain an answer from this revision or an earlier one.
+            // Revisions only increase, so no further write can explain an answer from this or an earlier one.
             let mut answered = self.open.iter().filter_map(|index| history.known[*index].outcome.revision());
             if answered.any(|revision| revision <= self.model.revision()) {
                 return Step::Stuck(self.explain(history));
@@ -326,12 +326,7 @@ impl Search {
         for (place, index) in self.open.iter().enumerate() {
             let call = history.known[*index];
             let Request::Txn(txn) = &call.request else { continue };
-            let answered = match &call.outcome {
-                Outcome::Txn(answer) => answer.revision,
-                Outcome::Committed(revision) => *revision,
-                _ => continue,
-            };
-            if answered != next {
+            if call.outcome.revision() != Some(next) {
                 continue;
             }
             let (expected, events) = self.model.evaluate(txn);

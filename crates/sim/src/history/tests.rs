@@ -163,7 +163,7 @@ fn lost_writes_are_searched_for() {
     assert_eq!(log.changes[2].events[0].kv.value, key("2"), "the last one is what was read");
 }
 
-/// Nobody sees the revision of a deletion, so every lost write is a candidate for it.
+/// A read does not show the revision of a deletion, so every lost write is a candidate for it.
 #[test]
 fn a_guess_that_contradicts_a_read_is_taken_back_at_once() {
     let mut world = World::new();

@@ -126,7 +126,7 @@ fn an_unfinished_rotation_fires_an_alert_in_prometheus_until_the_pod_is_replaced
                     ["alertstate", "alertname", "namespace", "secret"].map(|it| &alert["metric"][it]);
                 labels.iter().filter_map(|label| label.as_str()).collect::<Vec<_>>().join(" ")
             };
-            // The rules remember an alert for 3 s, and would raise it again if the monitor stopped within that time.
+            // The rules remember an alert for `[3s]`, and would raise it again if the monitor stopped within that time.
             query("up").is_some_and(|targets| !targets.is_empty())
                 && query("last_over_time(ALERTS%5B3s%5D)")
                     .is_some_and(|alerts| alerts.iter().map(describe).eq(expected.iter().copied()))

@@ -282,7 +282,10 @@ fn no_seed_breaks_an_application_or_holds_its_rotation_needlessly() {
 
     // Runs that lack one of these would show nothing about its rule.
     let covered = [total.kills, total.held_takeovers, total.held_logins, total.cut_overs, total.revoked];
-    assert!(seeds < 8 || covered.iter().all(|count| seeds <= 4 * count), "{total:?}");
+    assert!(
+        super::is_small_sample(first, seeds) || covered.iter().all(|count| seeds <= 4 * count),
+        "{total:?}"
+    );
     #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
     {
         println!("{seeds} runs: {total:?}");

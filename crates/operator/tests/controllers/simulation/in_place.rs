@@ -140,5 +140,8 @@ fn every_seed_keeps_the_only_password_and_finishes() {
         }
     }
     assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
-    assert!(seeds < 8 || 0 < interrupted, "no fault fell between a change and its delivery");
+    assert!(
+        super::is_small_sample(first, seeds) || 0 < interrupted,
+        "no fault fell between a change and its delivery"
+    );
 }

@@ -730,7 +730,10 @@ fn no_seed_breaks_an_invariant() {
         total.statuses,
         total.ready_after_survey,
     ];
-    assert!(seeds < 8 || covered.iter().all(|count| seeds <= 4 * count), "{total:?}");
+    assert!(
+        super::is_small_sample(first, seeds) || covered.iter().all(|count| seeds <= 4 * count),
+        "{total:?}"
+    );
     assert!(seeds < 100 || 0 < total.revoked_again, "{total:?}");
     #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
     {

@@ -450,7 +450,7 @@ fn no_seed_revokes_a_held_credential_and_every_rotation_ends() {
     assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
 
     // Runs in which nothing is killed or revoked would show nothing.
-    assert!(seeds < 8 || seeds <= total.kills.min(total.revoked), "{total:?}");
+    assert!(super::is_small_sample(first, seeds) || seeds <= total.kills.min(total.revoked), "{total:?}");
     #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
     {
         println!("{seeds} runs: {total:?}");

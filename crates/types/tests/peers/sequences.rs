@@ -174,6 +174,10 @@ fn applied(kind: &Kind, mut object: Json, live: Option<&Value>, random: &mut Ran
     }
     if random.percent(14) {
         spoil(&mut object, random);
+        // Upstream cannot store managed fields in null metadata, but both servers reject an object without a name.
+        if object["metadata"].is_null() {
+            object["metadata"] = json!({});
+        }
     } else if random.percent(2) {
         object["metadata"]["managedFields"] = json!([]);
     } else if random.percent(2) {

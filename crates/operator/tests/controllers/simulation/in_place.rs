@@ -108,6 +108,10 @@ async fn play(seed: u64, history: &mut Vec<String>) -> Result<u64, String> {
     site.world.api.delay_watches(false);
     site.outside().calls_after_change = None;
     resume(&site);
+    // A kill can also hit the last start.
+    if site.faults().killed {
+        site.start().await;
+    }
     for _ in 0..RECOVERY_SECONDS / 50 {
         site.world.pass(seconds(50)).await;
         if site.has_settled() {

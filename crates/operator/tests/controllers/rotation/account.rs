@@ -254,6 +254,23 @@ async fn an_undo_sets_the_earlier_password_again() {
 }
 
 #[tokio::test]
+async fn a_rotation_after_an_undo_sets_a_new_password() {
+    for seconds_after_undo in [1, 300] {
+        let mut site = Site::taken_over().await;
+        let earlier = (site.password(), site.record().current().unwrap().number);
+        site.rotate_and_pass(1).await;
+        let undone = site.password();
+        site.undo(earlier.1);
+        site.pass(seconds_after_undo).await;
+        assert_eq!(site.password(), earlier.0);
+
+        site.rotate_and_pass(600).await;
+        assert!(site.has_settled(), "{}", site.message());
+        assert!(![earlier.0, undone].contains(&site.password()), "after {seconds_after_undo} s");
+    }
+}
+
+#[tokio::test]
 async fn a_password_that_has_ended_does_not_count_as_valid() {
     let mut site = Site::with_account(0);
     site.start().await;

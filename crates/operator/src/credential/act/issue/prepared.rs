@@ -4,6 +4,7 @@
 //! service change. Until the destination has that credential, every attempt continues with it, also after a kill.
 
 use coffer_model::annotations::credentials::{Credential, Credentials};
+use coffer_model::annotations::rotation::{self, Rotation};
 use coffer_model::secret::Secret;
 use coffer_providers::contract::{Cause, Claim, Generated, Prepared, ProviderContext, SecretMap};
 use coffer_providers::login::Outcome;
@@ -180,8 +181,8 @@ impl Run {
         }
     }
 
-    /// The prepared credential in `secret`, if it has a GeneratorState, is still wanted, and has not reached the
-    /// destination.
+    /// The prepared credential in `secret`, if it has a GeneratorState, is still wanted, and has neither reached the
+    /// destination nor been undone there.
     async fn unfinished(&self, resolved: &Resolved, secret: &Secret) -> Result<Option<Issued>, ApiError> {
         let Some(name) = secret.annotation(STATE) else { return Ok(None) };
         let key = ObjectKey::new(&self.owner.namespace, name);
@@ -195,7 +196,11 @@ impl Run {
             && object.spec["resource"] == resolved.resource;
         let is_ending =
             state.deleting || state.deadline.is_some() || ledger::is_leaked(&self.shared, &key, &state);
-        if !is_same || is_ending || self.is_in_secret(name, &state).await?.unwrap_or(state.confirmed) {
+        if !is_same
+            || is_ending
+            || self.is_in_secret(name, &state).await?.unwrap_or(state.confirmed)
+            || self.was_undone(name).await?
+        {
             return Ok(None);
         }
 
@@ -217,6 +222,15 @@ impl Run {
             exposed: true,
             maybe_revoked: false,
         }))
+    }
+
+    /// Whether an undo has taken the credential of the GeneratorState `name` out of the target again.
+    async fn was_undone(&self, name: &str) -> Result<bool, ApiError> {
+        let key = ObjectKey::new(&self.owner.namespace, rotation::companion(&self.owner.name));
+        let companion = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
+        let record = companion.and_then(|it| Rotation::of(&it.metadata)).unwrap_or_default();
+        let mut undone = record.generations.iter().filter(|it| it.undone.is_some());
+        Ok(undone.any(|it| it.states.iter().any(|state| state == name)))
     }
 
     /// Whether the target Secret names the GeneratorState `name` now. `None` if the destination is not a Secret.

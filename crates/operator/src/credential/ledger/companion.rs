@@ -186,9 +186,21 @@ impl Companion {
     /// The values that the last undo has taken back. `None` if `target` has lost the restored values, because any
     /// values are then better than none.
     pub(crate) fn undone(&self, target: &Secret) -> Option<&Undone> {
-        let has_values =
-            self.current_values()?.iter().all(|(key, value)| target.data.get(key) == Some(value));
-        self.record.previous().last()?.undone.as_ref().filter(|_| has_values)
+        self.record.previous().last()?.undone.as_ref().filter(|_| self.is_current_in(target))
+    }
+
+    /// Whether an undo has taken back the credential of the GeneratorState `state`, and `target` still has the current
+    /// values. Generations can share a credential, so the current one must not have it.
+    pub(crate) fn has_undone(&self, state: &str, target: &Secret) -> bool {
+        let has_state = |generation: &Generation| generation.states.iter().any(|it| it == state);
+        self.is_current_in(target)
+            && !self.record.current().is_some_and(has_state)
+            && self.record.previous().iter().any(|it| it.undone.is_some() && has_state(it))
+    }
+
+    fn is_current_in(&self, target: &Secret) -> bool {
+        self.current_values()
+            .is_some_and(|it| it.iter().all(|(key, value)| target.data.get(key) == Some(value)))
     }
 
     /// Makes the delivered values the current generation. If they are new, the one before them becomes `Kept`:

@@ -4,7 +4,7 @@
 //! service change. Until the destination has that credential, every attempt continues with it, also after a kill.
 
 use coffer_model::annotations::credentials::{Credential, Credentials};
-use coffer_model::annotations::rotation::{self, Rotation};
+use coffer_model::annotations::rotation;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::{Cause, Claim, Generated, Prepared, ProviderContext, SecretMap};
 use coffer_providers::login::Outcome;
@@ -17,6 +17,7 @@ use serde_json::json;
 use super::error::Error;
 use super::{Issued, Run};
 use crate::credential::ledger;
+use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::record::{self, Destination, Record};
 use crate::credential::ledger::saved::Saved;
 use crate::generator::Resolved;
@@ -224,13 +225,16 @@ impl Run {
         }))
     }
 
-    /// Whether an undo has taken the credential of the GeneratorState `name` out of the target again.
+    /// Whether an undo has taken the credential of the GeneratorState `name` out of the target. This is false if the
+    /// target has lost the restored values, because any values are then better than none.
     async fn was_undone(&self, name: &str) -> Result<bool, ApiError> {
-        let key = ObjectKey::new(&self.owner.namespace, rotation::companion(&self.owner.name));
-        let companion = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
-        let record = companion.and_then(|it| Rotation::of(&it.metadata)).unwrap_or_default();
-        let mut undone = record.generations.iter().filter(|it| it.undone.is_some());
-        Ok(undone.any(|it| it.states.iter().any(|state| state == name)))
+        let Some(target) = self.destination.secret() else { return Ok(false) };
+        let read = async |name: &str| {
+            self.shared.api.get::<Secret>(&SECRETS, &ObjectKey::new(&self.owner.namespace, name)).await
+        };
+        let companion = read(&rotation::companion(&self.owner.name)).await?;
+        let companion = companion.and_then(|it| Companion::read(&it).ok());
+        Ok(companion.zip(read(target).await?).is_some_and(|(it, target)| it.has_undone(name, &target)))
     }
 
     /// Whether the target Secret names the GeneratorState `name` now. `None` if the destination is not a Secret.

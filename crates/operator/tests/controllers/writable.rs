@@ -122,10 +122,10 @@ impl Backends {
     pub(crate) fn contents(&self) -> String {
         let objects = self.objects.lock();
         let fields = objects.iter().flat_map(|(path, object)| {
-            object
-                .fields
-                .iter()
-                .map(move |(field, value)| format!("{path}#{field}={value}").replace("#=", "="))
+            object.fields.iter().map(move |(field, value)| match field.as_str() {
+                "" => format!("{path}={value}"),
+                _ => format!("{path}#{field}={value}"),
+            })
         });
         fields.collect::<Vec<_>>().join(" ")
     }

@@ -271,6 +271,21 @@ async fn a_rotation_after_an_undo_sets_a_new_password() {
 }
 
 #[tokio::test]
+async fn a_target_that_is_emptied_after_an_undo_needs_no_further_credential() {
+    let mut site = Site::taken_over().await;
+    let earlier = site.record().current().unwrap().number;
+    site.rotate_and_pass(1).await;
+    site.undo(earlier);
+    site.pass(1).await;
+    let prepared = site.outside().prepared;
+
+    site.world.api.put(SECRETS, "ns", NAME, json!({}));
+    site.pass(600).await;
+    assert!(site.has_settled(), "{}", site.message());
+    assert_eq!(site.outside().prepared, prepared);
+}
+
+#[tokio::test]
 async fn a_password_that_has_ended_does_not_count_as_valid() {
     let mut site = Site::with_account(0);
     site.start().await;

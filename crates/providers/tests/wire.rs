@@ -12,7 +12,7 @@ use coffer_providers::contract::{
     SecretMap, SecretsClient, Services,
 };
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -71,7 +71,7 @@ async fn connect(key: &str, server: &str, owner: &str) -> Arc<dyn SecretsClient>
     let context = Services {
         access: Arc::new(Cluster),
         clock: Arc::new(SystemClock::new()),
-        random: Arc::new(SystemRandom::default()),
+        random: SeededRandom::of_test(),
         calls: Arc::new(Uncounted),
         retry: None,
     };

@@ -1,5 +1,8 @@
 //! Randomness from a seed, so that a failing run can be replayed.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
 use coffer_types::random::{Random, RandomError};
 use parking_lot::Mutex;
 
@@ -11,6 +14,18 @@ impl SeededRandom {
     /// The same seed gives the same numbers.
     pub fn new(seed: u64) -> Self {
         Self(Mutex::new(seed))
+    }
+
+    /// The source of the calling test, whose name is the seed. All calls on the test's thread share it, so two
+    /// clusters or operators in one test never generate the same value.
+    pub fn of_test() -> Arc<Self> {
+        thread_local! {
+            static SOURCE: Arc<SeededRandom> = {
+                let seed = BuildHasherDefault::<DefaultHasher>::new().hash_one(std::thread::current().name());
+                Arc::new(SeededRandom::new(seed))
+            };
+        }
+        SOURCE.with(Arc::clone)
     }
 
     /// The next number.
@@ -47,6 +62,17 @@ impl Random for SeededRandom {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_test_gets_the_same_numbers_in_each_run_and_none_twice() {
+        let run = |name: &str| {
+            let draw = || [SeededRandom::of_test().next_u64(), SeededRandom::of_test().next_u64()];
+            std::thread::Builder::new().name(name.to_owned()).spawn(draw).unwrap().join().unwrap()
+        };
+        assert_eq!(run("one"), run("one"));
+        assert_ne!(run("one"), run("another"));
+        assert_ne!(run("one")[0], run("one")[1]);
+    }
 
     #[test]
     fn a_seed_gives_the_published_numbers() {

@@ -6,7 +6,7 @@ use coffer_model::eso::validate_external_secret;
 use coffer_operator::validation::{Severity, check_names, check_spec};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_template::Engine;
 use serde_json::Value as Json;
 
@@ -27,7 +27,7 @@ impl Drop for Agreement {
         if std::thread::panicking() {
             return;
         }
-        let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
+        let engine = Engine::new(Arc::new(SystemClock::new()), SeededRandom::of_test());
         // The tests of scale repeat a few manifests thousands of times.
         for mut manifest in self.0.all(ES).into_iter().take(100) {
             manifest["kind"] = "ExternalSecret".into();

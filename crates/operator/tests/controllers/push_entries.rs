@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coffer_operator::push_secret;
 use coffer_resolver::render::TemplateSources;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_template::Engine;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
@@ -20,7 +20,7 @@ fn render(mut spec: Json) -> String {
 
     let data = [("db-host", "<h>"), ("db-user", "u"), ("x_U002f_y", "z")];
     let data = data.map(|(key, value)| (key.to_owned(), SecretBytes::new(value.into()))).into();
-    let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+    let engine = Engine::new(Arc::new(SystemClock::new()), SeededRandom::of_test());
 
     let line = |write: &push_secret::Rendered| {
         format!("{}#{}={}", write.remote_key, write.property, String::from_utf8_lossy(write.value.expose()))

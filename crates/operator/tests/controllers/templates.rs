@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use coffer_resolver::render::TemplateSources;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;
+use coffer_sim::random::SeededRandom;
 use coffer_template::Engine;
 use serde_json::{Value as Json, json};
 
@@ -25,7 +25,7 @@ fn render(target: &Json) -> Result<Json, String> {
     let fetched = [("user", "app"), ("password", "hunter2"), ("inject", "{{ .password }}")];
     let fetched = fetched.map(|(key, value)| (key.to_owned(), value.to_owned().into())).into();
 
-    let engine = Engine::new(Arc::new(SimClock::default()), Arc::new(SystemRandom::default()));
+    let engine = Engine::new(Arc::new(SimClock::default()), SeededRandom::of_test());
     let manifest = json!({"metadata": {"name": "es", "labels": {"own": "x"}}, "spec": {"target": target}});
     Ok(coffer_resolver::render::render_offline(&manifest, &fetched, &sources, &engine)?)
 }
@@ -285,7 +285,7 @@ async fn a_random_value_from_template_from_lasts_like_an_inline_one() {
 fn recorded_random_calls_give_the_same_output_again() {
     use coffer_template::{Data, Draws};
 
-    let engine = Engine::new(Arc::new(SimClock::default()), Arc::new(SystemRandom::default()));
+    let engine = Engine::new(Arc::new(SimClock::default()), SeededRandom::of_test());
     let render = |draws: &Draws, name: &str, text: &str| {
         engine.with_draws(draws).render(name, text.as_bytes(), Data::Flat(&Default::default())).unwrap()
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coffer_model::eso::validate_external_secret;
 use coffer_operator::validation::{check_names, check_spec};
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_template::Engine;
 use serde_json::{Value as Json, json};
 
@@ -76,7 +76,7 @@ fn problems(kind: &str, spec: &Json) -> String {
     let annotations =
         if kind == "ExternalSecret" { json!({"coffer.dev/check-login": "url-key=url"}) } else { json!({}) };
     let manifest = json!({"kind": kind, "metadata": {"name": "a", "annotations": annotations}, "spec": spec});
-    let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
+    let engine = Engine::new(Arc::new(SystemClock::new()), SeededRandom::of_test());
     let problems = [check_names(&manifest), check_spec(&manifest, &engine)].concat();
     Vec::from_iter(problems.iter().map(ToString::to_string)).join("\n")
 }

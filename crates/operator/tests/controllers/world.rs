@@ -11,8 +11,8 @@ use base64::Engine as _;
 use coffer_operator::{OperatorConfig, plan};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::lease::Ended;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;
+use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
@@ -74,7 +74,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let clock = SimClock::new("2026-01-02T03:04:05Z".parse().unwrap());
         let api = Server::new(clock.clone());
-        let random = Arc::new(SystemRandom::default());
+        let random = SeededRandom::of_test();
         let options = OperatorConfig::new(api.client("operator"), Arc::new(clock.clone()), random);
         let world = Self { _agreement: Agreement(api.clone()), api, clock, remote: Arc::default(), options };
         world.namespace("ns", json!({}));

@@ -16,8 +16,8 @@ use coffer_resolver::{Config, Resolver, Snapshot};
 use coffer_runtime::api::{Api, ObjectKey, Preconditions, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;
+use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
@@ -202,8 +202,7 @@ impl World {
     pub(crate) fn start(&mut self, change: impl FnOnce(&mut OperatorConfig)) -> &Operator {
         let requests = Requests::default();
         let client = client(&self.plane, &self.plane.operator_token(), &self.namespace, &requests);
-        let mut config =
-            OperatorConfig::new(client, Arc::new(self.clock.clone()), Arc::new(SystemRandom::default()));
+        let mut config = OperatorConfig::new(client, Arc::new(self.clock.clone()), SeededRandom::of_test());
         config.store_requeue_interval = Duration::from_secs(600);
         config.namespace.clone_from(&self.namespace);
         change(&mut config);
@@ -301,8 +300,7 @@ impl World {
         key: &str,
     ) -> Result<Option<String>, ProviderError> {
         let store = Store::parse(&self.get(&STORES, store).await.unwrap(), false).unwrap();
-        let config =
-            Config::new(self.api.clone(), Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+        let config = Config::new(self.api.clone(), Arc::new(SystemClock::new()), SeededRandom::of_test());
         let resolver = Resolver::new(config, Arc::new(Snapshot::default()));
         let connection = resolver.connections.connect(&store, &self.namespace, true).await?;
         let version = connection.client.current_version(key).await;

@@ -17,8 +17,8 @@ use coffer_providers::login::{Credential, Outcome, Target};
 use coffer_providers::registry;
 use coffer_providers::reliance::Reliance;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::mocks::SigningKey;
+use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -158,7 +158,7 @@ fn fill_namespace(world: &World) {
 }
 
 fn context(world: &World, network: Arc<dyn Network>, clock: Arc<dyn Clock>) -> ProviderContext {
-    let random = Arc::new(SystemRandom::default());
+    let random = SeededRandom::of_test();
     let base =
         Services { access: world.cluster.clone(), clock, random, calls: world.cluster.clone(), retry: None };
     ProviderContext::new(

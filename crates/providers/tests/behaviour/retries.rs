@@ -8,8 +8,8 @@ use coffer_http::{Answer, ErrorKind, Network, Options, Transport, TransportError
 use coffer_providers::client::Request;
 use coffer_providers::contract::{Ambient, ProviderContext, RetrySettings, Services};
 use coffer_providers::registry;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::mocks::Response;
+use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
 use serde_json::json;
 
@@ -112,7 +112,7 @@ async fn a_call_ends_within_ten_minutes_whatever_its_timeout() {
     let base = Services {
         access: world.cluster.clone(),
         clock: world.clock.clone(),
-        random: Arc::new(SystemRandom::default()),
+        random: SeededRandom::of_test(),
         calls: world.cluster.clone(),
         retry: Some(RetrySettings { max_retries: Some(1000), interval: Some(Duration::ZERO) }),
     };

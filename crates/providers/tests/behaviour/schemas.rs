@@ -9,7 +9,7 @@ use coffer_providers::contract::{
     ServiceAccount, Services, StaticEnvironment,
 };
 use coffer_providers::registry;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -84,7 +84,7 @@ fn context(cluster: &Arc<Everything>) -> ProviderContext {
     let base = Services {
         access: cluster.clone(),
         clock: Arc::new(SkippingClock::default()),
-        random: Arc::new(SystemRandom::default()),
+        random: SeededRandom::of_test(),
         calls: Arc::new(Cluster::default()),
         retry: None,
     };

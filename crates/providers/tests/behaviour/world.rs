@@ -12,7 +12,7 @@ use coffer_providers::contract::{
 };
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Sleep, Timestamp};
 use parking_lot::Mutex;
@@ -58,7 +58,7 @@ impl World {
         let base = Services {
             access: self.cluster.clone(),
             clock: self.clock.clone(),
-            random: Arc::new(SystemRandom::default()),
+            random: SeededRandom::of_test(),
             calls: self.cluster.clone(),
             retry: None,
         };

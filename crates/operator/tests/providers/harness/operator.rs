@@ -8,8 +8,8 @@ use std::sync::Arc;
 use coffer_operator::OperatorConfig;
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::peers::{Controller, Eso, KubeApiserver, Process, Release};
+use coffer_sim::random::SeededRandom;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
@@ -75,8 +75,7 @@ fn coffer(variables: BTreeMap<String, String>, kubeconfig: &Path) -> Runtime {
             .unwrap()
     });
 
-    let mut config =
-        OperatorConfig::new(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+    let mut config = OperatorConfig::new(client, Arc::new(SystemClock::new()), SeededRandom::of_test());
     config.ambient = Some(Ambient::system(variables, config.clock.clone()));
     runtime.spawn(coffer_operator::run(config, CancellationToken::new()));
     runtime

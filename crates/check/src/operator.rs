@@ -206,8 +206,10 @@ impl OperatorDeployment {
         }
         if self.ready_pods == 0 {
             let remedy = format!(
-                "see whether its pod starts with: kubectl describe{} -n {} pods",
-                commands.connection_flags, key.namespace
+                "see whether its pod starts with: kubectl describe{} -n {} pods; if it crashes, read its log: {}",
+                commands.connection_flags,
+                key.namespace,
+                command("kubectl logs")
             );
             return Some(error(format!("Deployment {key} has no ready pod")).remedy(remedy));
         }

@@ -250,6 +250,7 @@ fn an_operator_that_does_not_work_comes_before_its_overdue_objects() {
         cluster.deployment["status"] = json!({});
     };
     check(crashing, "Deployment coffer/coffer has no ready pod", "kubectl describe -n coffer pods");
+    check(crashing, "Deployment coffer/coffer has no ready pod", "kubectl logs -n coffer deployment/coffer");
 
     let scaled_down = |cluster: &mut Cluster| {
         cluster.lease["spec"]["holderIdentity"] = "".into();

@@ -175,7 +175,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
     // An emergency revokes without waiting for the holders, so name them. Also warn if there is no login check.
     let revokes = !coverage.revokes.is_empty();
     if coverage.emergency && revokes {
-        notices.push(format!("holders that fail until they have the new value: {}", holders(plan)));
+        notices.push(format!("holders that may fail until they have the new value: {}", holders(plan)));
     } else if coverage.emergency {
         notices
             .push(format!("Coffer can revoke none of these values; holders to restart: {}", holders(plan)));
@@ -585,6 +585,18 @@ mod tests {
             let text = report(&progress.rotation, &progress.position, &notes, Timestamp::UNIX_EPOCH);
             assert!(text.contains("from a backup or a clone") && !text.contains("you can revoke"), "{text}");
         }
+    }
+
+    #[test]
+    fn an_emergency_does_not_claim_that_every_holder_fails() {
+        // A holder may have only a key that does not rotate, such as the host.
+        let mut plan = Plan { holders: vec!["Secret/host-only".to_owned()], ..Plan::default() };
+        plan.coverage.emergency = true;
+        plan.coverage.revokes.insert("state".to_owned());
+        assert_eq!(
+            notices(&plan),
+            ["coffer: holders that may fail until they have the new value: Secret/host-only"]
+        );
     }
 
     #[test]

@@ -271,7 +271,7 @@ async fn a_rotation_after_an_undo_sets_a_new_password() {
 }
 
 #[tokio::test]
-async fn a_target_that_is_emptied_after_an_undo_needs_no_further_credential() {
+async fn a_target_that_is_lost_after_an_undo_needs_no_further_credential() {
     let mut site = Site::taken_over().await;
     let earlier = site.record().current().unwrap().number;
     site.rotate_and_pass(1).await;
@@ -279,6 +279,7 @@ async fn a_target_that_is_emptied_after_an_undo_needs_no_further_credential() {
     site.pass(1).await;
     let prepared = site.outside().prepared;
 
+    site.world.api.delete_object(SECRETS, "ns", NAME);
     site.world.api.put(SECRETS, "ns", NAME, json!({}));
     site.pass(600).await;
     assert!(site.has_settled(), "{}", site.message());

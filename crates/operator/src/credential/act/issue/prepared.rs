@@ -226,7 +226,7 @@ impl Run {
     }
 
     /// Whether an undo has taken the credential of the GeneratorState `name` out of the target. This is false if the
-    /// target has lost the restored values, because any values are then better than none.
+    /// target has lost the restored values, because the server may have no room for a further credential.
     async fn was_undone(&self, name: &str) -> Result<bool, ApiError> {
         let Some(target) = self.destination.secret() else { return Ok(false) };
         let read = async |name: &str| {

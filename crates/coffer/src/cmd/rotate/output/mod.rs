@@ -155,7 +155,7 @@ fn holders(plan: &Plan) -> String {
     }
 }
 
-/// Returns the warnings that are printed with a request for a rotation, such as the holders that an emergency breaks.
+/// Returns the warnings that accompany a request for a rotation, such as the holders that an emergency may break.
 pub(crate) fn notices(plan: &Plan) -> Vec<String> {
     // `coverage` says what the request will replace and revoke.
     let coverage = &plan.coverage;

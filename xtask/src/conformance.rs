@@ -177,6 +177,7 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
         "server/coffer_server::gzip",
         "lang/peers::differential",
         "keys/it::rotation",
+        "operator/controllers::push_record",
         "operator/controllers::simulation::every_",
         "operator/controllers::simulation::applications::no_seed",
         "operator/controllers::simulation::life_cycle::no_seed",

@@ -16,13 +16,14 @@ impl SeededRandom {
         Self(Mutex::new(seed))
     }
 
-    /// The source of the calling test, whose name is the seed. All calls on the test's thread share it, so two
-    /// clusters or operators in one test never generate the same value.
+    /// The source of the calling thread, seeded with its name and `COFFER_SEED`. Call it on the test's own thread,
+    /// which has the test's name. All calls share it, so two clusters in one test never generate the same value.
     pub fn of_test() -> Arc<Self> {
         thread_local! {
             static SOURCE: Arc<SeededRandom> = {
-                let seed = BuildHasherDefault::<DefaultHasher>::new().hash_one(std::thread::current().name());
-                Arc::new(SeededRandom::new(seed))
+                let thread = std::thread::current();
+                let input = (thread.name(), std::env::var_os("COFFER_SEED"));
+                Arc::new(SeededRandom::new(BuildHasherDefault::<DefaultHasher>::new().hash_one(input)))
             };
         }
         SOURCE.with(Arc::clone)

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use coffer_resolver::render::{TemplateSources, content};
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_template::Engine;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
@@ -25,7 +25,7 @@ fn data(entries: &[(&str, &str)]) -> SecretMap {
 }
 
 fn engine() -> Engine {
-    Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()))
+    Engine::new(Arc::new(SystemClock::new()), SeededRandom::of_test())
 }
 
 fn secret(object: Json) -> Secret {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coffer_runtime::api::{Api, ObjectKey, Preconditions, Resource};
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_types::random::{Random, RandomError};
 use serde_json::{Value as Json, json};
 
@@ -123,6 +123,7 @@ async fn everything_that_a_reconcile_computes_shares_one_budget() {
 struct Gated {
     own: std::thread::ThreadId,
     gate: Arc<tokio::sync::RwLock<()>>,
+    source: Arc<SeededRandom>,
 }
 
 impl Random for Gated {
@@ -130,7 +131,7 @@ impl Random for Gated {
         if std::thread::current().id() != self.own {
             drop(self.gate.blocking_read());
         }
-        SystemRandom::default().fill(buffer)
+        self.source.fill(buffer)
     }
 }
 
@@ -149,7 +150,8 @@ async fn a_slow_template_delays_no_other_object_and_ends_with_its_deletion_or_th
         world.api.put(ES, "ns", name, object);
     }
 
-    let random = Gated { own: std::thread::current().id(), gate: Arc::default() };
+    let random =
+        Gated { own: std::thread::current().id(), gate: Arc::default(), source: SeededRandom::of_test() };
     let _closed = random.gate.clone().write_owned().await;
     let operator = world.start("operator", |config| config.random = Arc::new(random)).await;
 

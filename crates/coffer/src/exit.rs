@@ -1,5 +1,7 @@
 //! How a command ends: its exit code, or an error that says what to do next.
 
+mod control_plane;
+
 use std::fmt;
 
 use coffer_check::Outcome;

@@ -1,5 +1,6 @@
 //! The flags that several commands share.
 
+pub(crate) mod feature_gates;
 pub(crate) mod go;
 pub(crate) mod storage;
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::builder::Resettable;
 use clap::{Arg, Args};
-use coffer_server::api::Media;
+use coffer_control_plane::store::{EtcdSettings, StorageSettings};
+use coffer_server::api::{Media, Writing};
 use coffer_store::clusters::Override;
 use coffer_store::registry::REUSE_DURATION;
 
@@ -119,3 +120,25 @@ fn for_etcd(argument: Arg) -> Arg {
 
 pub(crate) const ETCDCTL: &str =
     "ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY are the defaults of the etcd flags.";
+
+impl From<&EtcdFlags> for EtcdSettings {
+    fn from(flags: &EtcdFlags) -> Self {
+        let mut etcd = Self::default();
+        etcd.servers.clone_from(&flags.etcd_servers);
+        etcd.ca_file.clone_from(&flags.etcd_cafile);
+        etcd.identity = flags.etcd_certfile.clone().zip(flags.etcd_keyfile.clone());
+        etcd
+    }
+}
+
+impl From<&StorageFlags> for StorageSettings {
+    fn from(flags: &StorageFlags) -> Self {
+        Self {
+            writing: Writing { media: flags.storage_media_type, event_ttl: flags.event_ttl },
+            compaction_interval: flags.etcd_compaction_interval,
+            lease_reuse: Duration::from_secs(flags.lease_reuse_duration_seconds),
+            health_timeout: flags.etcd_healthcheck_timeout,
+            ready_timeout: flags.etcd_readycheck_timeout,
+        }
+    }
+}

@@ -25,10 +25,10 @@ use coffer_types::time::Clock;
 
 use self::flags::Apiserver;
 use self::settings::customization::Customization;
-use self::settings::feature_gates::FeatureGates;
 use self::settings::{access, audit_log};
 use crate::config_files::read_for;
 use crate::exit::{Exit, Failure};
+use crate::flags::feature_gates::FeatureGates;
 use crate::listen::bind;
 use crate::print::say;
 use crate::signals::{self, Signals};

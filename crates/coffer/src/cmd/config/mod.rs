@@ -13,9 +13,9 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::SecretBytes;
 
 use self::flags::ConfigSubcommand;
-use crate::cmd::apiserver::settings::feature_gates::FeatureGates;
 use crate::config_files::{read, stat};
 use crate::exit::{Exit, Failure};
+use crate::flags::feature_gates::FeatureGates;
 use crate::print::{put, say};
 
 /// Prints the findings about each file. Exits with 1 if one is invalid, and with 3 if one is unreadable.

@@ -1,5 +1,6 @@
 //! Test only: clock, network, disk and fault injection, models, validators, and the originals as processes.
 
+pub mod api;
 pub mod clock;
 pub mod disk;
 pub mod encryption_configs;

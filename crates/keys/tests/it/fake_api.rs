@@ -1,13 +1,13 @@
-//! An API server that responds from a table, and records the requests that are not reads.
+//! A script for the simulated API server, which responds from a table and records the requests that are not reads.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use coffer_runtime::api::Api;
-use kube::client::Body;
+use coffer_sim::api::{Fault, Request, Server};
+use coffer_sim::clock::SimClock;
 use parking_lot::Mutex;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 pub(crate) const CONFIG: &str = "/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default";
 pub(crate) const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
@@ -34,37 +34,27 @@ impl FakeApi {
 
     pub(crate) fn api(&self) -> Api {
         let fake = self.clone();
-        let service = tower::service_fn(move |request| {
-            let fake = fake.clone();
-            async move { Ok::<_, Infallible>(fake.respond(request).await) }
-        });
-        Api::new(kube::Client::new(service, "default"))
+        let script = Arc::new(move |request: &Request, body: &mut Json| fake.respond(request, body));
+        Api::new(Server::new(SimClock::default()).scripted_client("keys", script))
     }
 
-    async fn respond(&self, request: http::Request<Body>) -> http::Response<Body> {
-        let (head, body) = request.into_parts();
-        if self.throttled == Some(head.uri.path()) {
+    fn respond(&self, request: &Request, body: &Json) -> Fault {
+        let path = &request.path;
+        if self.throttled == Some(path) {
             self.stalled.notify_one();
-            std::future::pending::<()>().await;
+            return Fault::Hang { applied: false };
         }
-
-        let page = self.pages.get(&head.uri.to_string()).or(self.pages.get(head.uri.path()));
-        let mut page = page.filter(|page| !page.is_null()).cloned();
-        if head.method != "GET" {
-            let body = serde_json::from_slice(&body.collect_bytes().await.expect("a body")).expect("JSON");
-            self.sent.lock().push((head.uri.path().to_owned(), body));
-            page = self.patch_errors.lock().pop().map(Json::from).or(page);
-        }
-
-        let (code, text) = match page.unwrap_or(json!(404)) {
-            Json::Number(code) => {
-                let reason = if code.as_u64() == Some(409) { "Conflict" } else { "Rejected" };
-                let status = json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
-                (code.as_u64().expect("a status") as u16, status.to_string())
+        if request.method != "GET" {
+            self.sent.lock().push((path.clone(), body.clone()));
+            if let Some(code) = self.patch_errors.lock().pop() {
+                return Fault::Reject(code);
             }
-            Json::String(text) => (200, text),
-            object => (200, object.to_string()),
-        };
-        http::Response::builder().status(code).body(Body::from(text.into_bytes())).expect("a response")
+        }
+
+        match self.pages.get(&format!("{path}?{}", request.query)).or(self.pages.get(path)) {
+            None | Some(Json::Null) => Fault::Reject(404),
+            Some(Json::Number(code)) => Fault::Reject(code.as_u64().expect("a status") as u16),
+            Some(page) => Fault::Respond(page.clone()),
+        }
     }
 }

@@ -3,9 +3,9 @@
 use coffer_model::annotations::report::ConsumerState::{Current, Stale};
 use serde_json::{Value, json};
 
-use crate::api::Fault;
 use crate::pods::with_volume;
 use crate::world::{NODE, Node, World, in_order};
+use coffer_sim::api::Fault;
 
 fn start(world: &World, strategy: &str) -> Node {
     world.start_with(&format!("syncFrequency: 4s\nconfigMapAndSecretChangeDetectionStrategy: {strategy}"))
@@ -35,7 +35,7 @@ fn a_new_pod_gets_the_current_value_with_every_strategy() {
             for (pod, encoded) in [("one", "b25l"), ("two", "dHdv")] {
                 let metadata = json!({"namespace": "ns", "name": "db", "uid": pod});
                 let secret = json!({"metadata": metadata, "immutable": immutable, "data": {"k": encoded}});
-                world.api.without_events(|api| api.put("secrets", secret));
+                world.api.without_events(|api| drop(api.put_verbatim("secrets", secret)));
                 world.pod(pod, with_volume("db"));
                 assert_eq!(first_value(&world, pod).await, pod, "{strategy}");
             }
@@ -62,7 +62,7 @@ fn cache_and_get_refresh_after_their_ttl_without_a_watch() {
         in_order(async {
             let world = World::new();
             let annotations = json!({"node.alpha.kubernetes.io/ttl": annotation});
-            world.api.put("nodes", json!({"metadata": {"name": NODE, "annotations": annotations}}));
+            world.api.put_verbatim("nodes", json!({"metadata": {"name": NODE, "annotations": annotations}}));
             world.secret("db", &[("k", "one")]);
             world.pod("web", with_volume("db"));
             let node = start(&world, strategy);
@@ -84,7 +84,10 @@ fn cache_and_get_refresh_after_their_ttl_without_a_watch() {
 #[tokio::test]
 async fn config_maps_and_pod_fields_become_files_and_other_types_an_event() {
     let world = World::new();
-    world.api.put("configmaps", json!({"metadata": {"namespace": "ns", "name": "m"}, "data": {"k": "text"}}));
+    world.api.put_verbatim(
+        "configmaps",
+        json!({"metadata": {"namespace": "ns", "name": "m"}, "data": {"k": "text"}}),
+    );
     world.pod("configmap", with_source(json!({"configMap": {"name": "m", "defaultMode": 420}})));
     let items = json!([{"path": "k", "fieldRef": {"fieldPath": "metadata.labels"}}]);
     world.pod("downward-api", with_source(json!({"downwardAPI": {"items": items, "defaultMode": 420}})));
@@ -99,7 +102,7 @@ async fn config_maps_and_pod_fields_become_files_and_other_types_an_event() {
 
     let mut pod = world.api.get("pods", "ns", "downward-api").expect("a pod");
     pod["metadata"]["labels"] = json!({"a": "b"});
-    world.api.put("pods", pod);
+    world.api.put_verbatim("pods", pod);
     world.until("the label", || holds("downward-api", "a=\"b\"")).await;
     world
         .until("the event", || {

@@ -1,6 +1,5 @@
 //! The whole node over an API server in memory, a clock that the tests move, and directories for volumes.
 
-mod api;
 mod delivery;
 mod passes;
 mod pods;

@@ -39,7 +39,7 @@ fn a_lost_event_is_repaired_within_one_period() {
         world.secret("db", &[("password", "three")]);
         world.until("the next file", || holds("three")).await;
 
-        world.api.without_events(|api| api.remove("secrets", "ns", "db"));
+        world.api.without_events(|api| api.delete_object("secrets", "ns", "db"));
         world.settle().await;
         assert_eq!(state(), Some(ConsumerState::Current));
         world.pass(LATEST).await;
@@ -58,7 +58,7 @@ fn a_lost_event_of_a_config_map_is_repaired() {
     in_order(async {
         let world = World::new();
         let map = |value: &str| json!({"metadata": {"namespace": "ns", "name": "m", "uid": "u"}, "data": {"k": value}});
-        world.api.put("configmaps", map("one"));
+        world.api.put_verbatim("configmaps", map("one"));
         let sources = json!([{"configMap": {"name": "m"}}]);
         world.pod(
             "web",
@@ -73,7 +73,7 @@ fn a_lost_event_of_a_config_map_is_repaired() {
         let holds = |value: &str| std::fs::read_to_string(&file).is_ok_and(|text| text == value);
         world.until("the file", || holds("one")).await;
 
-        world.api.without_events(|api| api.put("configmaps", map("two")));
+        world.api.without_events(|api| drop(api.put_verbatim("configmaps", map("two"))));
         world.pass(LATEST).await;
         world.until("the new file", || holds("two")).await;
         node.end().await;
@@ -136,7 +136,7 @@ fn a_pass_checks_immutable_secrets_and_a_hanging_check_delays_nothing() {
         }
 
         let slow_request = "GET /api/v1/namespaces/ns/secrets/slow";
-        world.api.fail(slow_request, crate::api::Fault::Hang);
+        world.api.fail(slow_request, crate::world::HANG);
         world.pass(LATEST).await;
         world.until("the check", || world.api.requests(slow_request).len() == 1).await;
         world.secret("slow", &[("password", "two")]);

@@ -26,7 +26,7 @@ fn a_recreated_immutable_secret_arrives_without_time_passing() {
             Subscription::start(world.api.client(), clock, request).await.expect("started");
         world.settle().await;
 
-        world.api.remove("secrets", "ns", "db");
+        world.api.delete_object("secrets", "ns", "db");
         create("second", "dHdv");
         world.settle().await;
 

@@ -21,7 +21,7 @@ fn a_node_is_created_with_its_taints_and_an_existing_one_is_left_alone() {
             let mut object = node_object(&world);
             assert_eq!(object["spec"]["taints"], expected);
             object["spec"]["taints"] = json!([]);
-            world.api.put("nodes", object);
+            world.api.put_verbatim("nodes", object);
         }
     });
 }
@@ -61,7 +61,7 @@ fn no_condition_stays_unknown_after_an_outage() {
             conditions[0]["status"] = json!(ready);
             conditions[0]["lastTransitionTime"] = json!(since);
             object["status"]["conditions"] = json!(conditions);
-            world.api.put("nodes", object);
+            world.api.put_verbatim("nodes", object);
             world.pass(15).await;
 
             let conditions = &node_object(&world)["status"]["conditions"];

@@ -95,7 +95,7 @@ fn surprising_modes_and_writable_mounts_are_reported_as_events() {
         let mut changed = world.api.get("pods", "ns", "web").expect("a pod");
         changed["metadata"]["labels"] = json!({"a": "b"});
         changed["spec"]["containers"][0]["image"] = json!("another");
-        world.api.put("pods", changed);
+        world.api.put_verbatim("pods", changed);
         world.settle().await;
 
         let mut events = world.events();

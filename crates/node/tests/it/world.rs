@@ -12,14 +12,16 @@ use coffer_node::volume::mounter::Mounter;
 use coffer_node::volume::tmpfs::Place;
 use coffer_node::{NodeConfig, NodeError, run};
 use coffer_runtime::metrics::Registry;
+use coffer_sim::api::{Fault, Request, Server};
 use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::Api;
-
 pub(crate) const NODE: &str = "n1";
+/// A request never gets a response.
+pub(crate) const HANG: Fault = Fault::Hang { applied: false };
 
 /// A mounter that treats every directory as a tmpfs, and also as a mount point if `mount_point` is set.
 struct AllMemory {
@@ -54,12 +56,14 @@ impl Mounter for AllMemory {
 
 /// The machine and its API server.
 pub(crate) struct World {
-    pub(crate) api: Api,
+    pub(crate) api: Arc<Server>,
     pub(crate) clock: SimClock,
     pub(crate) metrics: Arc<Registry>,
     /// Whether the node's root is a mount point, rather than a directory inside a tmpfs.
     pub(crate) mount_point: bool,
     root: tempfile::TempDir,
+    /// The UID of the pod of each issued token.
+    token_holders: Arc<Mutex<Vec<Value>>>,
 }
 
 /// A running node.
@@ -95,12 +99,14 @@ impl Node {
 
 impl World {
     pub(crate) fn new() -> Self {
+        let clock = SimClock::new("2026-01-02T03:04:05Z".parse().expect("a time"));
         Self {
-            api: Api::default(),
-            clock: SimClock::new("2026-01-02T03:04:05Z".parse().expect("a time")),
+            api: Server::new(clock.clone()),
+            clock,
             metrics: Arc::new(Registry::default()),
             mount_point: false,
             root: tempfile::tempdir().expect("a directory"),
+            token_holders: Arc::default(),
         }
     }
 
@@ -115,7 +121,7 @@ impl World {
         let stop = CancellationToken::new();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let config = NodeConfig {
-            client: self.api.client(),
+            client: self.client(),
             node_name: NODE.to_owned(),
             root: self.root(),
             memory_candidates: Vec::new(),
@@ -134,21 +140,56 @@ impl World {
         Node { stop, task, started: Some(receiver) }
     }
 
+    /// A client that gets tokens for any ServiceAccount. A pod's first one expires an hour after the tests' start time,
+    /// and later ones a day after that.
+    fn client(&self) -> kube::Client {
+        let holders = self.token_holders.clone();
+        let script = move |request: &Request, body: &mut Value| {
+            if request.location.plural == "events" {
+                // The node derives the names of events from the clock, which stands still in tests.
+                body["metadata"]["name"].take();
+            }
+            if request.subresource != "token" {
+                return Fault::None;
+            }
+            let mut holders = holders.lock();
+            let pod = body["spec"]["boundObjectRef"]["uid"].clone();
+            let expiry = if holders.contains(&pod) { "2026-01-03T04:04:05Z" } else { "2026-01-02T04:04:05Z" };
+            holders.push(pod);
+            let token = format!("token-{}-of-{}", holders.len(), request.location.name);
+            body["status"] = json!({"token": token, "expirationTimestamp": expiry});
+            Fault::Respond(body.take())
+        };
+        self.api.scripted_client("node", Arc::new(script))
+    }
+
+    pub(crate) fn issued_tokens(&self) -> usize {
+        self.token_holders.lock().len()
+    }
+
+    /// Marks a pod as terminating, as `kubectl delete` does.
+    pub(crate) fn delete_pod(&self, name: &str) {
+        let mut pod = self.api.get("pods", "ns", name).expect("a pod");
+        pod["metadata"]["deletionTimestamp"] = json!("2026-01-02T03:04:05Z");
+        pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
+        self.api.put_verbatim("pods", pod);
+    }
+
     /// Creates or replaces a Secret in the namespace `ns`.
     pub(crate) fn secret(&self, name: &str, pairs: &[(&str, &str)]) {
-        self.api.put("secrets", secret(name, pairs));
+        self.api.put_verbatim("secrets", secret(name, pairs));
     }
 
     /// Like [`Self::secret`], but the watch event is lost.
     pub(crate) fn secret_without_event(&self, name: &str, pairs: &[(&str, &str)]) {
-        self.api.without_events(|api| api.put("secrets", secret(name, pairs)));
+        self.api.without_events(|api| drop(api.put_verbatim("secrets", secret(name, pairs))));
     }
 
     /// Creates a pod on this node in the namespace `ns`. Its UID is its name followed by `-uid`.
     pub(crate) fn pod(&self, name: &str, mut spec: Value) {
         spec["nodeName"] = json!(NODE);
         let metadata = json!({"namespace": "ns", "name": name, "uid": format!("{name}-uid")});
-        self.api.put("pods", json!({"metadata": metadata, "spec": spec}));
+        self.api.put_verbatim("pods", json!({"metadata": metadata, "spec": spec}));
     }
 
     /// The node's root directory.

@@ -10,8 +10,8 @@ use coffer_sim::random::SeededRandom;
 use coffer_template::Engine;
 use serde_json::Value as Json;
 
-use crate::api::Server;
 use crate::world::ES;
+use coffer_sim::api::Server;
 
 /// The prefixes of the Ready message when the operator rejects a manifest for a mistake that needs no cluster
 /// to find.

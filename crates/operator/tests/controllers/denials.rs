@@ -6,14 +6,13 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Interceptor};
 use crate::generators::{STATES, Tokens};
 use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
 use crate::world::{ES, Operator, SECRETS, STORES, generated, ready, seconds, with};
+use coffer_sim::api::{Fault, Interceptor, REJECTION};
 
 const PARENTS: &str = "clusterexternalsecrets";
 /// The message with which the simulated API server rejects a request.
-const DENIAL: &str = "the request was rejected";
 
 /// A running operator whose role can lose one verb on one resource.
 struct Cluster {
@@ -75,7 +74,7 @@ impl Cluster {
         let is_denial = |event: &Json| {
             event["involvedObject"]["uid"] == object["metadata"]["uid"]
                 && (&event["type"], &event["reason"]) == (&json!("Warning"), &json!("RequestDenied"))
-                && event["message"] == DENIAL
+                && event["message"] == REJECTION
         };
         assert!(events.iter().any(is_denial), "{events:#?}");
     }
@@ -85,7 +84,7 @@ impl Cluster {
         let object = self.only(ES);
         assert_eq!(ready(&object), "False SecretSyncedError");
         let message = &object["status"]["conditions"][0]["message"];
-        assert_eq!(*message, format!("the operator's request was denied: {DENIAL}"));
+        assert_eq!(*message, format!("the operator's request was denied: {REJECTION}"));
         self.expect_event_on(&object);
     }
 }

@@ -13,7 +13,6 @@ use coffer_types::time::{Clock as _, rfc3339};
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Location};
 use crate::generators::{STATES, Tokens};
 use crate::processes::{Usage, start_pod};
 use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
@@ -24,6 +23,7 @@ use crate::target_world::{
     config_map, fixture, hand_made, owners, password, reading, rotating, state, strip_records,
 };
 use crate::world::{CLUSTER_STORES, ES, SECRETS, STORES, World, contents, encode, generated, seconds, with};
+use coffer_sim::api::{Fault, Location};
 
 /// The resources that the deletion of the CRDs takes along.
 const CUSTOM: [&str; 8] =

@@ -6,11 +6,11 @@ use coffer_sim::clock::SimClock;
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
-use crate::api::AUDIENCE;
 use crate::central_login::{CLUSTER_GENERATORS, Edit};
 use crate::service::{Request, Response, Service, answer};
 use crate::target_world::{FAILED, SYNCED, message, state};
 use crate::world::{ES, World, generated, seconds};
+use coffer_sim::api::AUDIENCE;
 
 pub(crate) const WEBHOOKS: &str = "webhooks";
 const LIFETIME: i64 = 900;

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Interceptor};
 use crate::generators::{STATES, Tokens};
 use crate::world::{
     ES, Operator, SECRETS, World, contents, encode, external_secret, generated, ready, remote_key, seconds,
     with,
 };
+use coffer_sim::api::{Fault, Interceptor};
 
 /// Creates a world with the generators `p` for passwords and `t` for tokens, and the store `s`, which has
 /// `k=v`.

@@ -1,7 +1,7 @@
 //! Tests the operator's controllers against a simulated cluster, on a simulated clock and without other
 //! programs.
 //!
-//! Start with `world`, which connects real operators to the API server of `api` and the secret store of
+//! Start with `world`, which connects real operators to the API server of `coffer_sim::api` and the secret store of
 //! `remote`. `target_world`, `push_world` and `rotation::site` extend it for ExternalSecrets, PushSecrets and
 //! rotations. `simulation` plays random scenarios on the same parts. ESO stands for the upstream External
 //! Secrets Operator.
@@ -10,7 +10,6 @@
 
 mod access;
 mod agreement;
-mod api;
 mod bookkeeping;
 mod budget;
 mod causes;
@@ -28,7 +27,6 @@ mod edits;
 mod exchange;
 mod extensions;
 mod features;
-mod fields;
 mod generators;
 mod handover;
 mod import;

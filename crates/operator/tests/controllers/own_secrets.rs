@@ -6,8 +6,8 @@ use coffer_operator::OperatorConfig;
 use http::Method;
 use serde_json::json;
 
-use crate::api::{Fault, Interceptor};
 use crate::world::{ES, SECRETS, World, encode, external_secret, generated, rehearse, remote_key, seconds};
+use coffer_sim::api::{Fault, Interceptor};
 
 /// Returns the configuration of an operator under a policy that denies each new Secret without the label
 /// `team`.

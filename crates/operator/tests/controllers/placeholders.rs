@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Interceptor};
 use crate::target_world::{SYNCED, fixture, message, once, password, reading, rotating, state};
 use crate::world::{ES, SECRETS, World, seconds};
+use coffer_sim::api::{Fault, Interceptor};
 
 /// The ways in which a manifest wipes the password: `kubectl apply` without the key and with an empty one, and
 /// `kubectl replace` with an empty one and without.

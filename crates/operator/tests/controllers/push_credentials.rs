@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
-use crate::api::{self, Interceptor};
 use crate::generators::{STATES, Tokens};
 use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key};
 use crate::world::{SECRETS, encode, ready, seconds, with};
 use crate::writable::{Fault, Verb};
+use coffer_sim::api::{self, Interceptor};
 
 /// Creates a world with a token generator, and builds a PushSecret that pushes a token to the remote key `t`.
 fn fixture() -> (Pushing, Arc<Tokens>, Json) {

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::api;
 use crate::push_world::{PushEntry, Pushing, entries, push_secret, redirected, source_key, whole_source};
 use crate::world::{SECRETS, STORES, rehearse, seconds, with};
 use crate::writable::{Fault, Verb};
+use coffer_sim::api;
 
 /// Builds PushSecrets that each write the properties `x` and `y` of `k` only once.
 fn seeding() -> [Json; 3] {

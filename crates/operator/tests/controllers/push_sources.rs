@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::api::{self, Interceptor};
 use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key, whole_source};
 use crate::world::{SECRETS, STORES, encode, rehearse, seconds, with};
 use crate::writable::{Fault, Verb};
+use coffer_sim::api::{self, Interceptor};
 
 #[tokio::test]
 async fn a_changed_source_is_pushed_ahead_of_the_interval() {

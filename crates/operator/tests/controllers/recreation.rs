@@ -5,10 +5,10 @@ use std::sync::Arc;
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Location};
 use crate::collector;
 use crate::target_world::{FAILED, SYNCED, apply, fixture, password, state, yearly};
 use crate::world::{ES, SECRETS, World, seconds};
+use coffer_sim::api::{Fault, Location};
 
 const DAY: u64 = 24 * 3600;
 

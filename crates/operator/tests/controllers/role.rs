@@ -8,7 +8,7 @@ use coffer_types::codec::{json, yaml};
 use http::Method;
 use serde_json::Value as Json;
 
-use crate::api::{Location, RecordedRequest};
+use coffer_sim::api::{Location, Request};
 
 /// The pairs of resource and verb that the role allows, without subresources.
 static ALLOWED: LazyLock<BTreeSet<(String, String)>> = LazyLock::new(|| {
@@ -41,8 +41,8 @@ static ALLOWED: LazyLock<BTreeSet<(String, String)>> = LazyLock::new(|| {
 
 /// Returns an error for the first request that the role would deny. It ignores the kind Token, which only tests
 /// have.
-pub(crate) fn check(requests: &[RecordedRequest]) -> Result<(), String> {
-    for RecordedRequest { method, location: Location { plural, name, .. }, .. } in requests {
+pub(crate) fn check(requests: &[Request]) -> Result<(), String> {
+    for Request { method, location: Location { plural, name, .. }, .. } in requests {
         let verb = match *method {
             Method::GET if name.is_empty() => "list",
             Method::GET => "get",

@@ -7,11 +7,11 @@ use std::time::Duration;
 use coffer_types::time::Clock as _;
 use serde_json::json;
 
-use crate::api::Server;
 use crate::remote::{Call, Counted};
 use crate::world::{
     CLUSTER_STORES, ES, SECRETS, STORES, World, contents, encode, external_secret, ready, remote_key, seconds,
 };
+use coffer_sim::api::Server;
 
 /// Returns the time at which each ExternalSecret was last synced since the previous call, by name.
 fn sync_times(api: &Server) -> BTreeMap<String, Duration> {

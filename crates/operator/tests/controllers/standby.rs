@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use coffer_runtime::health::Health;
 use serde_json::json;
 
-use crate::api::Fault;
 use crate::world::{ES, Operator, World, contents, external_secret, generated, remote_key, seconds};
+use coffer_sim::api::Fault;
 
 /// Creates a world with the ExternalSecret `es`, whose remote value is `1`. Its operators idle on a Standby.
 fn world() -> World {

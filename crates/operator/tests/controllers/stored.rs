@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Interceptor};
 use crate::target_world::{SYNCED, apply, config_map, fixture, once, password, reading, state, yearly};
 use crate::world::{ES, SECRETS, World, encode, seconds, with};
+use coffer_sim::api::{Fault, Interceptor};
 
 /// Builds ExternalSecrets that each put a generated value into the key `password` of the Secret `t`.
 fn objects() -> [Json; 4] {

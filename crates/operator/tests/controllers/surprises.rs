@@ -8,10 +8,10 @@ use coffer_providers::contract::{Ambient, StaticEnvironment};
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Interceptor};
 use crate::world::{
     ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, ready, remote_key, seconds, with,
 };
+use coffer_sim::api::{Fault, Interceptor};
 
 type Request = http::Request<Vec<u8>>;
 type Respond = dyn Fn(&Request) -> (u16, Json) + Send + Sync;

@@ -432,7 +432,7 @@ async fn a_merge_notices_a_secret_that_returns_before_its_absence_is_reported() 
         {
             api.put(SECRETS, "ns", "db", json!({}));
         }
-        crate::api::Fault::None
+        coffer_sim::api::Fault::None
     });
     let client = world.api.intercepted_client("operator", interceptor);
     let operator = world.start("operator", |config| config.client = client).await;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Interceptor};
 use crate::target_world::{
     FAILED, SYNCED, adopt, apply, config_map, fixture, hand_made, message, owners, password, reading,
     rotating, state,
@@ -12,6 +11,7 @@ use crate::target_world::{
 use crate::world::{
     DataEntry, ES, SECRETS, World, contents, encode, external_secret, rehearse, remote_key, seconds, with,
 };
+use coffer_sim::api::{Fault, Interceptor};
 
 /// Returns the Ready condition of `es`, the data of the Secret `name`, and the data of its copy.
 fn outcome(world: &World, name: &str) -> [String; 3] {

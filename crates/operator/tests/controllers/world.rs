@@ -18,8 +18,8 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::agreement::Agreement;
-use crate::api::Server;
 use crate::remote::{Remote, Store};
+use coffer_sim::api::Server;
 
 pub(crate) const ES: &str = "externalsecrets";
 pub(crate) const SECRETS: &str = "secrets";

@@ -1,8 +1,7 @@
-//! The API that restarts use, without any history. It checks the invariants at each restart, and can kill its caller.
+//! The cluster behind the simulated API server, without any history. It checks the invariants at each restart, and can kill its caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::task::{Poll, Waker};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_inventory::consumers::timing::START_MARGIN;
@@ -12,8 +11,8 @@ use coffer_inventory::workload::RESTART_ANNOTATION;
 use coffer_model::json::{items, members, string};
 use coffer_restart::record::Record;
 use coffer_restart::store::RECORD;
+use coffer_sim::api::{self, Fault, Location, Request};
 use kube::Client;
-use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
@@ -37,6 +36,7 @@ pub(super) struct Server {
     /// The steps after which the caller gets no response any more. Each write has two: one before it is applied,
     /// and one after.
     pub(super) steps_until_kill: Option<u64>,
+    /// The number of requests, without watches.
     pub(super) requests: usize,
     /// The workloads, in the order of their restarts.
     pub(super) restarts: Vec<&'static str>,
@@ -47,27 +47,14 @@ pub(super) struct Server {
     crashed: BTreeSet<&'static str>,
     /// The workloads that were restarted with each bad value since it was written.
     given: BTreeMap<Password, BTreeSet<&'static str>>,
-    /// The stored objects, by plural, namespace and name.
-    objects: BTreeMap<[String; 3], Json>,
-    /// Each revision's plural and watch event.
-    events: Vec<(String, String)>,
-    watchers: Vec<Waker>,
+    /// Stores every object but the pods, which the workloads have.
+    pub(super) api: Arc<api::Server>,
 }
 
 pub(super) fn client(server: &Arc<Mutex<Server>>) -> Client {
+    let api = server.lock().api.clone();
     let server = server.clone();
-    let service = tower::service_fn(move |request: http::Request<Body>| {
-        let server = server.clone();
-        async move {
-            let (head, body) = request.into_parts();
-            let body = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
-            let response =
-                std::future::poll_fn(|context| server.lock().respond(&head.uri, &body, context.waker()));
-            let (code, text) = response.await;
-            http::Response::builder().status(code).body(Body::from(text.into_bytes()))
-        }
-    });
-    Client::new(service, "n")
+    api.scripted_client("restart", Arc::new(move |request, body| server.lock().respond(request, body)))
 }
 
 impl Server {
@@ -123,29 +110,13 @@ impl Server {
         if let Some(mistake) = self.mistake.filter(|_| plural == "deployments") {
             mistake.distort_workload(&mut object);
         }
-        let key = [plural, string(&object["metadata"]["namespace"]), string(&object["metadata"]["name"])]
-            .map(str::to_owned);
-        let old = self.objects.get(&key).unwrap_or(&Json::Null);
-        object["metadata"]["resourceVersion"] = old["metadata"]["resourceVersion"].clone();
-        if object != *old {
-            self.announce(plural, "MODIFIED", &mut object);
-            self.objects.insert(key, object.clone());
-        }
-        object
-    }
-
-    fn announce(&mut self, plural: &str, kind: &str, object: &mut Json) {
-        object["metadata"]["resourceVersion"] = (self.events.len() + 1).to_string().into();
-        self.events.push((plural.to_owned(), json!({"type": kind, "object": object}).to_string() + "\n"));
-        self.watchers.drain(..).for_each(Waker::wake);
+        self.api.put_verbatim(plural, object)
     }
 
     pub(super) fn delete(&mut self, name: &str) {
         self.note(format!("{name} is deleted"));
-        self.workloads.retain(|it| it.name != name);
-        let key = self.objects.keys().find(|it| it[2] == name).unwrap().clone();
-        let mut object = self.objects.remove(&key).unwrap();
-        self.announce(&key[0], "DELETED", &mut object);
+        let workload = self.workloads.extract_if(.., |it| it.name == name).next().unwrap();
+        self.api.delete_object(&plural(&workload), workload.namespace, name);
     }
 
     pub(super) fn tick(&mut self, seconds: i64) {
@@ -156,13 +127,13 @@ impl Server {
             if self.workloads[index].pods.iter().any(|pod| pod.started.is_some() && !pod.is_running) {
                 self.crashed.insert(self.workloads[index].name);
             }
-            self.store(&(self.workloads[index].kind().to_lowercase() + "s"), self.workloads[index].object());
+            self.store(&plural(&self.workloads[index]), self.workloads[index].object());
         }
     }
 
     pub(super) fn record(&self, namespace: &str) -> Option<Record> {
-        let secret = self.objects.get(&["secrets", namespace, RECORD].map(str::to_owned))?;
-        Record::parse(&serde_json::from_value(secret.clone()).unwrap())
+        let secret = self.api.get("secrets", namespace, RECORD)?;
+        Record::parse(&serde_json::from_value(secret).unwrap())
     }
 
     fn survives_step(&mut self) -> bool {
@@ -170,78 +141,34 @@ impl Server {
         self.steps_until_kill != Some(0)
     }
 
-    /// Serves one request. A watch without events, and a write during which the caller is killed, stay pending.
-    fn respond(&mut self, uri: &http::Uri, body: &Json, waker: &Waker) -> Poll<(u16, String)> {
-        let segments = Vec::from_iter(uri.path().split('/').skip_while(|it| !it.starts_with("v1")).skip(1));
-        let (namespace, plural, name) = match segments[..] {
-            ["namespaces", namespace, plural, ref rest @ ..] => (namespace, plural, rest.first().copied()),
-            _ => ("", segments.first().copied().unwrap_or_default(), None),
-        };
-        let query = BTreeMap::from_iter(
-            uri.query().unwrap_or_default().split('&').filter_map(|it| it.split_once('=')),
-        );
-
-        if query.contains_key("sendInitialEvents") {
-            self.requests += 1;
-            return Poll::Ready((200, self.streamed_list(plural, namespace)));
-        }
-        if query.contains_key("watch") && !query.contains_key("fieldSelector") {
-            let events =
-                self.events[query["resourceVersion"].parse().unwrap()..].iter().filter(|it| it.0 == plural);
-            let text = String::from_iter(events.map(|it| it.1.as_str()));
-            self.watchers.push(waker.clone());
-            return if text.is_empty() { Poll::Pending } else { Poll::Ready((200, text)) };
-        }
-
-        self.requests += 1;
+    /// Serves the pods and the writes. A write during which the caller is killed gets no response.
+    fn respond(&mut self, request: &Request, body: &Json) -> Fault {
+        let Location { plural, namespace, name } = &request.location;
+        self.requests += usize::from(!request.watches());
         // The listener hears of only one workload for each halt.
         if plural == "events" && body["reason"] == "RestartHalted" {
             let name = string(&body["involvedObject"]["name"]);
             self.note(format!("{name} has the event RestartHalted: {}", body["message"]));
         }
 
-        let key = [plural, namespace, name.unwrap_or_default()].map(str::to_owned);
-        let result = match name {
-            _ if plural.is_empty() || plural == "events" || body["deleteOptions"]["dryRun"].is_array() => {
-                Ok(json!({}))
+        let reads_history = request.parameter("resourceVersionMatch").is_some_and(|it| it == "Exact")
+            || request.watches() && request.parameter("fieldSelector").is_some();
+        if plural.is_empty() || plural == "events" || body["deleteOptions"]["dryRun"].is_array() {
+            Fault::Respond(json!({}))
+        } else if reads_history {
+            Fault::Reject(410)
+        } else if plural == "pods" && request.reads_collection() {
+            let owners = self.workloads.iter().filter(|it| namespace.is_empty() || it.namespace == namespace);
+            let pods = Vec::from_iter(owners.flat_map(|it| it.pods.iter().map(|pod| self.pod(it, pod))));
+            Fault::Respond(json!({"metadata": {}, "items": pods}))
+        } else if name.is_empty() || body.is_null() {
+            Fault::None
+        } else {
+            match self.survives_step().then(|| self.apply(&request.location, body)) {
+                Some(result) if self.survives_step() => result.map_or_else(Fault::Reject, Fault::Respond),
+                _ => Fault::Hang { applied: false },
             }
-            _ if query.get("resourceVersionMatch") == Some(&"Exact") => Err((410, "Expired")),
-            None => Ok(self.list(plural, namespace)),
-            Some(_) if body.is_null() => self.objects.get(&key).cloned().ok_or((404, "NotFound")),
-            Some(_) => match self.survives_step().then(|| self.apply(&key, body)) {
-                Some(result) if self.survives_step() => result,
-                _ => return Poll::Pending,
-            },
-        };
-        let failure = |code, reason| json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
-        Poll::Ready(result.map_or_else(
-            |(code, reason)| (code, failure(code, reason).to_string()),
-            |it| (200, it.to_string()),
-        ))
-    }
-
-    /// The response to a watch with initial events. A later watch gets no response before its first event, so only
-    /// the closing bookmark shows a caller that it is current.
-    fn streamed_list(&self, plural: &str, namespace: &str) -> String {
-        let list = self.list(plural, namespace);
-        let mut end = json!({"apiVersion": "v1", "kind": "Object", "metadata": list["metadata"]});
-        end["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
-        let events = items(&list["items"]).iter().map(|it| ("ADDED", it)).chain([("BOOKMARK", &end)]);
-        events.map(|(kind, object)| json!({"type": kind, "object": object}).to_string() + "\n").collect()
-    }
-
-    fn list(&self, plural: &str, namespace: &str) -> Json {
-        let is_in_scope = |it: &str| namespace.is_empty() || it == namespace;
-        let stored = self
-            .objects
-            .iter()
-            .filter(|(key, _)| key[0] == plural && is_in_scope(&key[1]))
-            .map(|it| it.1.clone());
-        let owners = self.workloads.iter().filter(|it| plural == "pods" && is_in_scope(it.namespace));
-        let mut list = json!({"metadata": {"resourceVersion": self.events.len().to_string()}});
-        list["items"] =
-            stored.chain(owners.flat_map(|it| it.pods.iter().map(|pod| self.pod(it, pod)))).collect();
-        list
+        }
     }
 
     fn pod(&self, workload: &Workload, pod: &Pod) -> Json {
@@ -253,14 +180,14 @@ impl Server {
     }
 
     /// Applies a write: that of a record, an eviction, or the patch of a workload.
-    fn apply(&mut self, key: &[String; 3], body: &Json) -> Result<Json, (u16, &'static str)> {
-        let [plural, _, name] = key;
-        let old = self.objects.get(key).cloned().unwrap_or_default();
+    fn apply(&mut self, location: &Location, body: &Json) -> Result<Json, u16> {
+        let Location { plural, namespace, name } = location;
+        let old = self.api.get(plural, namespace, name).unwrap_or_default();
         if plural == "secrets" && self.forbids_record {
-            return Err((403, "Forbidden"));
+            return Err(403);
         }
         if body["metadata"]["resourceVersion"] != old["metadata"]["resourceVersion"] {
-            return Err((409, "Conflict"));
+            return Err(409);
         }
 
         if plural == "secrets" {
@@ -278,7 +205,7 @@ impl Server {
         if plural == "pods" {
             self.note(format!("pod {name} is evicted"));
             let workload = self.workload(name.split('-').next().unwrap());
-            let index = workload.pods.iter().position(|it| it.name == *name).ok_or((404, "NotFound"))?;
+            let index = workload.pods.iter().position(|it| it.name == *name).ok_or(404_u16)?;
             let was_last = workload.pods.remove(index).is_ready && workload.ready() == 0;
             if was_last {
                 self.violations.insert("the last ready pod was evicted");
@@ -362,4 +289,8 @@ impl Server {
             self.violations.insert(rule);
         }
     }
+}
+
+fn plural(workload: &Workload) -> String {
+    workload.kind().to_lowercase() + "s"
 }

@@ -5,8 +5,8 @@ use coffer_node::NodeError;
 use serde_json::{Value, json};
 
 use super::{only_consumer, version, with_volume};
-use crate::api::Fault;
-use crate::world::{World, in_order};
+use crate::world::{HANG, World, in_order};
+use coffer_sim::api::Fault;
 
 /// The Secret is deleted while the node is down. The pod's deletion still completes, and its volume is removed.
 #[tokio::test]
@@ -26,9 +26,9 @@ async fn a_pod_ends_although_its_secret_was_deleted_while_the_node_was_down() {
             node.end().await
         }
 
-        world.api.remove("secrets", "ns", "db");
+        world.api.delete_object("secrets", "ns", "db");
         if deleted_while_down {
-            world.api.delete_pod("ns", "web");
+            world.delete_pod("web");
         }
         let node = world.start();
         if !deleted_while_down {
@@ -39,7 +39,7 @@ async fn a_pod_ends_although_its_secret_was_deleted_while_the_node_was_down() {
                 })
                 .await;
             assert_eq!(world.file("web", "v", "password").as_deref(), Some("one"));
-            world.api.delete_pod("ns", "web");
+            world.delete_pod("web");
         }
 
         world.until("the pod is gone", || world.api.get("pods", "ns", "web").is_none()).await;
@@ -58,10 +58,10 @@ async fn a_pod_ends_while_secrets_cannot_be_read() {
     world.until("the file", || world.file("web", "v", "password").is_some()).await;
     node.kill().await;
 
-    world.api.fail("/secrets", Fault::Hang);
+    world.api.fail("/secrets", HANG);
     let node = world.start();
     world.until("the pod is known", || !world.api.requests("/namespaces/ns/secrets?").is_empty()).await;
-    world.api.delete_pod("ns", "web");
+    world.delete_pod("web");
     world.until("the pod is gone", || world.api.get("pods", "ns", "web").is_none()).await;
     world.until("the volume is gone", || !world.pod_directory("web").exists()).await;
     node.end().await;
@@ -77,7 +77,7 @@ fn no_volume_is_removed_until_the_list_of_pods_is_complete() {
             &[("/api/v1/nodes", Fault::Disconnect)],
             &[("/api/v1/nodes", Fault::Reject(500))],
             &[(pods, Fault::Reject(500))],
-            &[(pods, Fault::Hang)],
+            &[(pods, HANG)],
             // The first page arrives, and the second fails.
             &[("continue=1", Fault::Reject(500))],
         ];
@@ -98,10 +98,10 @@ fn no_volume_is_removed_until_the_list_of_pods_is_complete() {
             node.kill().await;
 
             // This pod is removed from the API while the node is down.
-            world.api.remove("pods", "ns", "gone");
-            world.api.page(1);
+            world.api.delete_object("pods", "ns", "gone");
+            world.api.limit_pages(1);
             for (text, fault) in faults {
-                world.api.fail(text, *fault);
+                world.api.fail(text, fault.clone());
             }
 
             let before = world.api.requests("").len();
@@ -115,7 +115,7 @@ fn no_volume_is_removed_until_the_list_of_pods_is_complete() {
 
             world.api.heal();
             world.pass(10).await;
-            if faults[0].1 == Fault::Hang {
+            if faults[0].1 == HANG {
                 // Only a connection's timeout would end the hanging request, and this server has no connections.
                 node.kill().await;
                 continue;
@@ -152,7 +152,7 @@ fn the_checkpoint_restores_the_versions_that_volumes_hold() {
         assert_eq!(serde_json::from_str::<Value>(&checkpoint).expect("JSON"), expected);
 
         world.secret("db", &[("password", "two")]);
-        world.api.fail("/namespaces/ns/secrets", Fault::Hang);
+        world.api.fail("/namespaces/ns/secrets", HANG);
         let node = world.start();
         world.until("the request", || world.api.requests("/namespaces/ns/secrets?").len() > 1).await;
         world.settle().await;
@@ -220,18 +220,18 @@ fn a_node_restores_conditions_that_a_controller_has_overwritten() {
 
         let mut lost = world.api.get("nodes", "", crate::world::NODE).expect("a node");
         lost["status"]["conditions"][0]["status"] = json!("Unknown");
-        world.api.put("nodes", lost);
+        world.api.put_verbatim("nodes", lost);
         let mut pod = world.api.get("pods", "ns", "web").expect("a pod");
         let unknown = json!([{"type": coffer_model::annotations::report::CONDITION, "status": "Unknown", "message": "stopped"}]);
         pod["status"]["conditions"] = unknown;
-        world.api.put("pods", pod);
+        world.api.put_verbatim("pods", pod);
 
         world.until("the pod is reported again", || world.message("web") == original_message).await;
         world.pass(11).await;
         world.until("the node is ready", || ready(&world)).await;
 
         // The node also registers again if its Node is deleted.
-        world.api.remove("nodes", "", crate::world::NODE);
+        world.api.delete_object("nodes", "", crate::world::NODE);
         world.pass(11).await;
         world.until("the node is registered", || ready(&world)).await;
         node.end().await;

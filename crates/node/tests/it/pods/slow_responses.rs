@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::with_volume;
-use crate::api::Fault;
-use crate::world::{World, in_order};
+use crate::world::{HANG, World, in_order};
+use coffer_sim::api::Fault;
 
 /// The node first waits silently, then names the slow request in the pod's condition, and emits `FailedMount` only at
 /// the mount's deadline.
@@ -15,7 +15,7 @@ fn a_slow_first_response_is_awaited_quietly_and_then_named() {
         world.secret("db", &[("password", "one")]);
         world.pod("web", with_volume("db"));
         world.pod("other", json!({"containers": [{"name": "c"}]}));
-        world.api.fail("/namespaces/ns/secrets", Fault::Hang);
+        world.api.fail("/namespaces/ns/secrets", HANG);
 
         let node = world.start();
         world.until("another pod is served", || !world.message("other").is_empty()).await;
@@ -69,7 +69,7 @@ fn a_rejected_first_request_is_reported_with_the_servers_message() {
         world
             .until("the rejection is reported", || {
                 world.message("web").contains(
-                    "has had no successful response since 2026-01-02T03:04:05Z: refused by the test",
+                    "has had no successful response since 2026-01-02T03:04:05Z: the request was rejected",
                 )
             })
             .await;

@@ -118,7 +118,7 @@ async fn a_sub_path_that_is_swapped_for_a_link_leads_to_nothing_outside() {
 
     // The volume is removed with its pod, and the target of a link in it stays.
     std::os::unix::fs::symlink(&outside, volume.join("more")).expect("linked");
-    world.api.delete_pod("ns", "web");
+    world.delete_pod("web");
     world.until("the volume is gone", || !world.pod_directory("web").exists()).await;
     assert_eq!(std::fs::read_to_string(outside.join("password")).expect("there"), "theirs");
     node.end().await;

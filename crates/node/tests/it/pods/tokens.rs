@@ -12,7 +12,7 @@ fn a_projected_token_has_the_kubelets_mode_and_is_replaced_in_time() {
         use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
         let world = World::new();
         let map = json!({"metadata": {"namespace": "ns", "name": "kube-root-ca.crt", "uid": "u"}, "data": {"ca.crt": "PEM"}});
-        world.api.put("configmaps", map);
+        world.api.put_verbatim("configmaps", map);
         let spec = |context: Value| {
             json!({
                 "securityContext": context,
@@ -51,17 +51,14 @@ fn a_projected_token_has_the_kubelets_mode_and_is_replaced_in_time() {
             assert_eq!((read("ca.crt"), read("namespace")), ("PEM".to_owned(), "ns".to_owned()));
         }
 
-        let token_requests = |world: &World| {
-            world.api.requests("POST /api/v1/namespaces/ns/serviceaccounts/default/token").len()
-        };
-        assert_eq!(token_requests(&world), cases.len());
+        assert_eq!(world.issued_tokens(), cases.len());
 
         // A token is replaced after four fifths of its hour, and not before.
         world.clock.advance(std::time::Duration::from_secs(2800));
         world.settle().await;
-        assert_eq!(token_requests(&world), cases.len());
+        assert_eq!(world.issued_tokens(), cases.len());
         world.clock.advance(std::time::Duration::from_secs(90));
-        world.until("new tokens", || token_requests(&world) == 2 * cases.len()).await;
+        world.until("new tokens", || world.issued_tokens() == 2 * cases.len()).await;
         node.end().await;
     });
 }
@@ -102,6 +99,6 @@ async fn volumes_of_a_pod_share_the_token_of_an_audience_and_lifetime() {
         assert_eq!(token(pod, "a"), token(pod, "same"), "{pod}");
     }
     assert_eq!(all.len(), 6, "three for each of the two pods: {all:?}");
-    assert_eq!(world.api.requests("POST /api/v1/namespaces/ns/serviceaccounts/default/token").len(), 6);
+    assert_eq!(world.issued_tokens(), 6);
     node.end().await;
 }

@@ -15,10 +15,10 @@ use serde_json::{Value as Json, json};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Fault, Location};
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key};
 use crate::world::{ES, contents, generated, seconds, with};
+use coffer_sim::api::{Fault, Location};
 
 /// The resources and field names in which the two kinds of parent differ.
 #[derive(Clone, Copy)]

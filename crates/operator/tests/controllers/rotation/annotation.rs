@@ -43,7 +43,8 @@ async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
 
     assert_eq!((site.live(), site.world.secret(NAME)), (vec![1, 2, 3, 4], None));
     assert_eq!(site.outside().renewals, 0);
-    let is_record = |location: &crate::api::Location| location.plural == STATES || location.name == COMPANION;
+    let is_record =
+        |location: &coffer_sim::api::Location| location.plural == STATES || location.name == COMPANION;
     assert!(!site.world.api.take_requests().iter().any(|it| it.writes() && is_record(&it.location)));
 }
 

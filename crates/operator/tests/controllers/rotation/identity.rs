@@ -128,10 +128,10 @@ async fn a_lease_is_renewed_while_the_signing_key_cannot_be_stored() {
     let mut site = site((600, 360_000)).await;
     site.operator.take().unwrap().kill().await;
     site.world.api.delete_object("secrets", "kube-system", "coffer-signing-key");
-    let fault: crate::api::Interceptor =
+    let fault: coffer_sim::api::Interceptor =
         std::sync::Arc::new(|_, location, _| match location.namespace.as_str() {
-            "kube-system" => crate::api::Fault::Reject(500),
-            _ => crate::api::Fault::None,
+            "kube-system" => coffer_sim::api::Fault::Reject(500),
+            _ => coffer_sim::api::Fault::None,
         });
 
     let client = site.world.api.intercepted_client("operator", fault);

@@ -27,10 +27,10 @@ use serde_json::{Value as Json, json};
 
 use super::clients::{Clients, SESSIONS, Watch};
 use super::site::{COMPANION, NAME};
-use crate::api::{Fault, Location, Server};
 use crate::generators::STATES;
 use crate::simulation::faults::Link;
 use crate::world::{SECRETS, data, encode, seconds};
+use coffer_sim::api::{Fault, Location, Server};
 
 /// The prefix of every value that the server issues.
 pub(crate) const VALUE: &str = "s3cret-";

@@ -7,9 +7,9 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Location};
 use crate::generators::STATES;
 use crate::world::SECRETS;
+use coffer_sim::api::{Fault, Location};
 
 /// More requests than this in one step count as a loop. Further ones hang, so that the run can report it.
 pub(super) const CALL_LIMIT: u64 = 3000;

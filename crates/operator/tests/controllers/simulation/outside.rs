@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::faults::{Link, Mistake};
-use crate::api::{Fault, Server};
 use crate::world::{SECRETS, data, encode};
+use coffer_sim::api::{Fault, Server};
 
 /// The backend that marks what the operator writes. Overwriting an unmarked secret in it is a violation.
 pub(super) const MARKED: &str = "marked";

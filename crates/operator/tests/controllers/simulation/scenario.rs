@@ -13,10 +13,10 @@ use serde_json::{Value as Json, json};
 use super::faults::{CALL_LIMIT, Faults, Link, Mistake};
 use super::manifests::{self, BACKENDS, PLACEHOLDER, Role, addresses, entries, name};
 use super::outside::{ELSEWHERE, MARKED, Outside, Services, StoredValue, is_kept, purpose};
-use crate::api::Fault;
 use crate::generators::STATES;
 use crate::push_world::PUSHES;
 use crate::world::{ES, Operator, SECRETS, STORES, World, data, encode, ready, seconds};
+use coffer_sim::api::Fault;
 
 const STEPS: usize = 32;
 /// Exceeds the operator's longest backoff.

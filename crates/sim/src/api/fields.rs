@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 /// Sets the `managedFields` of `new`. `manager` owns the fields that it adds or changes, and nobody owns a
 /// removed one.
-pub(crate) fn track(old: Option<&Json>, new: &mut Json, manager: &str) {
+pub(super) fn track(old: Option<&Json>, new: &mut Json, manager: &str) {
     let old = old.unwrap_or(&Json::Null);
     let mut entries = old["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
 

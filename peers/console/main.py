@@ -1,4 +1,4 @@
-"""Tests `coffer ui` in headless Chromium. crates/coffer/tests/peers/console.rs starts the servers and runs this.
+"""Tests `coffer ui` in headless Chromium. crates/coffer/tests/secrets/console.rs starts the servers and runs this.
 
 COFFER_SHOTS=DIRECTORY saves screenshots. COFFER_CONSOLE_SECRETS=N measures an overview of N Secrets instead.
 COFFER_BINARY selects another build.

@@ -286,7 +286,7 @@ def the_plain_manifests_install_too() -> None:
 
 def the_api_server_accepts_every_option() -> None:
     values = [
-        "--values=crates/coffer/tests/peers/chart/everything.yaml",
+        "--values=crates/coffer/tests/secrets/chart/everything.yaml",
         "--set=serviceMonitor.renderMode=skipIfMissing",
     ]
     manifests = run("helm", "template", "coffer", CHART, "-n=coffer", *values)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records the escrow that a release keeps before `keys init`, for crates/coffer/tests/peers/release/escrow.rs.
+"""Records the escrow that a release keeps before `keys init`, for crates/coffer/tests/keys/release/escrow.rs.
 
 Usage: escrow.py COFFER PEERS ARCHIVE.tar.gz
 

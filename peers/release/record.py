@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records what a release stores and prints, for crates/coffer/tests/peers/release.rs.
+"""Records what a release stores and prints, for crates/coffer/tests/keys/release.rs.
 
 Usage: record.py COFFER PEERS ARCHIVE.tar.gz
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records a release in the middle of its work, for crates/coffer/tests/peers/release/unfinished.rs.
+"""Records a release in the middle of its work, for crates/coffer/tests/keys/release/unfinished.rs.
 
 Usage: unfinished.py COFFER PEERS ARCHIVE.tar.gz
 

@@ -61,7 +61,7 @@ pub(crate) fn etcd() -> anyhow::Result<()> {
 /// Restores 50 snapshots that were taken under write load.
 pub(crate) fn backup() -> anyhow::Result<()> {
     install(&["etcdctl"])?;
-    Suite::new("coffer/peers", &["snapshots_under_write_load"])?.env("COFFER_SNAPSHOTS", 50).run()
+    Suite::new("coffer/keys", &["snapshots_under_write_load"])?.env("COFFER_SNAPSHOTS", 50).run()
 }
 
 /// The Vault provider against HashiCorp Vault, in a network namespace that has only loopback.
@@ -73,7 +73,7 @@ pub(crate) fn vault() -> anyhow::Result<()> {
 /// Programs that are built on client-go and controller-runtime, through so many changes each, and one on fabric8.
 pub(crate) fn clients(changes: u32) -> anyhow::Result<()> {
     install(&["clients", "etcd", "kube-apiserver", "kubectl"])?;
-    Suite::new("coffer/peers", &["clients::"])?.serial().env("COFFER_CLIENT_CHANGES", changes).run()?;
+    Suite::new("coffer/server", &["clients::"])?.serial().env("COFFER_CLIENT_CHANGES", changes).run()?;
     crate::fabric8::conformance()
 }
 

@@ -26,7 +26,7 @@ const UPGRADE: &str = "dr::upgrade::";
 pub(crate) fn rotation(choice: &Choice<RotationPart>) -> anyhow::Result<()> {
     let suite = |filter| {
         install(&["etcd", "etcdctl", "kubectl", "age", "bao", "helm", "kms"])?;
-        anyhow::Ok(Suite::new("coffer/peers", &[filter])?.env("COFFER_FULL_ROTATION", 1))
+        anyhow::Ok(Suite::new("coffer/keys", &[filter])?.env("COFFER_FULL_ROTATION", 1))
     };
     if choice.has(RotationPart::Simulation) {
         Suite::new("keys/it", &["rotation::"])?.env("COFFER_SEEDS", choice.seeds).run()?;
@@ -46,7 +46,7 @@ pub(crate) fn rotation(choice: &Choice<RotationPart>) -> anyhow::Result<()> {
 pub(crate) fn dr(choice: &Choice<DrPart>) -> anyhow::Result<()> {
     let suite = |server| {
         install(&["etcd", "etcdctl", "kubectl"])?;
-        anyhow::Ok(Suite::new("coffer/peers", &["dr::"])?.env("COFFER_DR_SERVER", server).skip(&[UPGRADE]))
+        anyhow::Ok(Suite::new("coffer/keys", &["dr::"])?.env("COFFER_DR_SERVER", server).skip(&[UPGRADE]))
     };
     if choice.has(DrPart::Simulation) {
         let suite = Suite::new("keys/it", &["sync::"])?;
@@ -66,9 +66,9 @@ pub(crate) fn dr(choice: &Choice<DrPart>) -> anyhow::Result<()> {
 /// This version takes over the recorded credentials, and finishes the key rotations and the pair that the last release began.
 pub(crate) fn upgrade() -> anyhow::Result<()> {
     install(&[])?;
-    Suite::new("coffer/peers", &["release::"])?.run()?;
+    Suite::new("coffer/keys", &["release::"])?.run()?;
     let from =
-        |path: PathBuf| Suite::new("coffer/peers", &[UPGRADE])?.env("COFFER_RELEASED", path.display()).run();
+        |path: PathBuf| Suite::new("coffer/keys", &[UPGRADE])?.env("COFFER_RELEASED", path.display()).run();
     if let Some(named) = std::env::var_os("COFFER_RELEASED") {
         return from(std::fs::canonicalize(named).context("COFFER_RELEASED must be the path of a program")?);
     }

@@ -102,7 +102,7 @@ impl Pki {
 }
 
 #[cfg(test)]
-mod tests {
+mod peers {
     use super::*;
     use crate::control_plane::{ControlPlane, Options};
     use crate::peers::stdout;

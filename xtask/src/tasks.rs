@@ -23,9 +23,12 @@ pub(crate) enum Task {
         /// Also install the peers, and run their tests and all linters. Needs Python 3.15, apt and root
         #[arg(long)]
         peers: bool,
-        /// Run only tests: all, or those whose CRATE/TARGET::NAME contains a filter
+        /// Run only tests of both tiers: all, or those whose name contains FILTER or begins as CRATE/TARGET::NAME does
         #[arg(long, value_name = "FILTER", num_args = 0..)]
         only: Option<Vec<String>>,
+        /// Build and run only the tests of one area, of both tiers
+        #[arg(long, conflicts_with = "only")]
+        area: Option<test::Area>,
     },
     /// Check crate dependencies and direct I/O against ARCHITECTURE.md
     CheckArrows,
@@ -318,6 +321,7 @@ impl Task {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Test { only: Some(filters), .. } => test::only(&borrow(&filters)),
+            Self::Test { area: Some(area), .. } => test::only(&area.filters()),
             Self::Test { peers: true, .. } => test::with_peers(),
             Self::Test { .. } => test::without_peers(),
             Self::CheckArrows => arrows::check(),

@@ -309,52 +309,53 @@ mod tests {
         wait_for_content(&file, b"three").await;
     }
 
-    /// A bind mount of a single file. It needs the right to mount, which only the tests with the feature `peers` may
-    /// require.
+    /// These need the right to mount.
     #[cfg(feature = "peers")]
-    struct Mounted(PathBuf);
+    mod peers {
+        use super::*;
 
-    #[cfg(feature = "peers")]
-    impl Mounted {
-        fn new(source: &Path, target: PathBuf) -> Self {
-            std::fs::write(&target, "").expect("written");
-            rustix::mount::mount_bind(source, &target).expect("this test needs the right to mount");
-            Self(target)
+        /// A bind mount of a single file.
+        struct Mounted(PathBuf);
+
+        impl Mounted {
+            fn new(source: &Path, target: PathBuf) -> Self {
+                std::fs::write(&target, "").expect("written");
+                rustix::mount::mount_bind(source, &target).expect("this test needs the right to mount");
+                Self(target)
+            }
         }
-    }
 
-    #[cfg(feature = "peers")]
-    impl Drop for Mounted {
-        fn drop(&mut self) {
-            let _ = rustix::mount::unmount(&self.0, rustix::mount::UnmountFlags::DETACH);
+        impl Drop for Mounted {
+            fn drop(&mut self) {
+                let _ = rustix::mount::unmount(&self.0, rustix::mount::UnmountFlags::DETACH);
+            }
         }
-    }
 
-    /// A write to the source of a bind-mounted file is visible. A replacement of the source is not, so the read fails
-    /// instead of returning the old content.
-    #[cfg(feature = "peers")]
-    #[tokio::test]
-    async fn a_file_replaced_behind_its_bind_mount_is_reported() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let source = directory.path().join("encryption.yaml");
-        std::fs::write(&source, "one").expect("written");
-        let mounted = Mounted::new(&source, directory.path().join("mounted"));
-        assert!(is_bind_mount(&mounted.0) && !is_bind_mount(&source));
-        let file = WatchedFile::new(&mounted.0);
-        let read = async || file.read().await.map(|bytes| bytes.expose().to_vec());
-        assert_eq!(read().await, Ok(b"one".to_vec()));
+        /// A write to the source of a bind-mounted file is visible. A replacement of the source is not, so the read fails
+        /// instead of returning the old content.
+        #[tokio::test]
+        async fn a_file_replaced_behind_its_bind_mount_is_reported() {
+            let directory = tempfile::tempdir().expect("a directory");
+            let source = directory.path().join("encryption.yaml");
+            std::fs::write(&source, "one").expect("written");
+            let mounted = Mounted::new(&source, directory.path().join("mounted"));
+            assert!(is_bind_mount(&mounted.0) && !is_bind_mount(&source));
+            let file = WatchedFile::new(&mounted.0);
+            let read = async || file.read().await.map(|bytes| bytes.expose().to_vec());
+            assert_eq!(read().await, Ok(b"one".to_vec()));
 
-        std::fs::write(&source, "two").expect("written");
-        assert_eq!(read().await, Ok(b"two".to_vec()));
+            std::fs::write(&source, "two").expect("written");
+            assert_eq!(read().await, Ok(b"two".to_vec()));
 
-        let new = directory.path().join("new");
-        std::fs::write(&new, "three").expect("written");
-        std::fs::rename(&new, &source).expect("moved");
-        assert_eq!(read().await, Err(REPLACED.to_owned()));
+            let new = directory.path().join("new");
+            std::fs::write(&new, "three").expect("written");
+            std::fs::rename(&new, &source).expect("moved");
+            assert_eq!(read().await, Err(REPLACED.to_owned()));
 
-        // Through its directory, the replacement is visible.
-        let file = WatchedFile::new(&source);
-        assert_eq!(file.read().await.expect("can be read").expose(), b"three");
+            // Through its directory, the replacement is visible.
+            let file = WatchedFile::new(&source);
+            assert_eq!(file.read().await.expect("can be read").expose(), b"three");
+        }
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ pub mod pages;
 pub mod peers;
 pub mod pod_fields;
 pub mod random;
+pub mod readme;
 
 pub use clock::SimClock;
 pub use disk::{Fault, FaultyDisk};

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context as _;
 use clap::ValueEnum;
 
+use super::clients::{WINDOWS, check_clients};
 use super::context::Context;
 use super::platform::{ARM64, HOST};
 use super::{Release, VERSION, archive, build, cross_build, registry, time, write};
@@ -196,19 +197,18 @@ fn emulated(directory: &Path, native: Build) -> anyhow::Result<()> {
     run_image(directory, &out.join(format!("coffer-{VERSION}.oci.tar")))
 }
 
-/// Compiles the client for Windows with MinGW. Linking for macOS needs Apple's SDK, so that is only type-checked.
+/// Links the client for Windows with MinGW. Linking for macOS needs Apple's SDK, so that is only type-checked.
 fn clients(_: &Path) -> anyhow::Result<()> {
-    const TARGETS: [&str; 2] = ["x86_64-pc-windows-gnu", "aarch64-apple-darwin"];
-    install(&["zig", "cargo-zigbuild"])?;
-    run(Command::new("rustup").args(["target", "add"]).args(TARGETS))?;
-    let selection = ["--locked", "--package", "coffer", "--features", super::FEATURES, "--target"];
-    run(cargo().arg("build").args(selection).arg(TARGETS[0]))?;
-    run(Command::new(cache()?.join("bin/cargo-zigbuild"))
-        .arg("check")
-        .args(selection)
-        .arg(TARGETS[1])
-        .env("CARGO_ZIGBUILD_PYTHON_PATH", cache()?.join("venv/bin/python3"))
-        .current_dir(root()))
+    check_clients()?;
+    run(cargo().args([
+        "build",
+        "--locked",
+        "--package=coffer",
+        "--features",
+        super::FEATURES,
+        "--target",
+        WINDOWS,
+    ]))
 }
 
 fn workflow(_: &Path) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 
 mod archive;
 mod chart;
+mod clients;
 mod conformance;
 mod context;
 mod image;
@@ -22,6 +23,7 @@ use std::process::Command;
 use anyhow::Context as _;
 use serde_json::Value;
 
+pub(crate) use self::clients::check_clients;
 pub(crate) use self::conformance::{Part, conformance};
 use self::platform::{HOST, Platform};
 pub(crate) use self::publish::{Publication, publish};

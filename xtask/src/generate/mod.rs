@@ -7,16 +7,17 @@ use crate::{binaries, chart, suites};
 
 /// Tests that compare generated files with the committed ones, and rewrite them under `COFFER_UPDATE=1`.
 struct Generators {
-    /// Cargo's arguments that select the tests' binaries.
+    /// The tests' binaries, as `folder/target`.
     targets: &'static [&'static str],
     tests: &'static [&'static str],
 }
 
 /// The executable embeds the CRDs, so they are written before it is built.
-const CRDS: Generators = Generators { targets: &["--lib"], tests: &["generated_files_are_current"] };
+const CRDS: Generators =
+    Generators { targets: &["operator/coffer_operator"], tests: &["generated_files_are_current"] };
 
 const PAGES: Generators = Generators {
-    targets: &["--test=behaviour", "--test=command_line", "--test=peers"],
+    targets: &["providers/behaviour", "coffer/command_line", "coffer/server", "coffer/secrets"],
     tests: &[
         "pages_match_the_specs",
         "the_command_reference_is_current",
@@ -54,7 +55,7 @@ pub(crate) fn check() -> anyhow::Result<()> {
 impl Generators {
     fn run(&self, update: &str) -> anyhow::Result<()> {
         let mut missing = self.tests.to_vec();
-        for binary in binaries::build(binaries::Build::Full, self.targets)? {
+        for binary in binaries::build(binaries::Build::Full, |it| self.targets.contains(&&*it.name))? {
             let mut tests = binary.tests()?;
             tests.retain(|test| self.tests.contains(&function(test)));
             missing.retain(|name| tests.iter().all(|test| function(test) != *name));

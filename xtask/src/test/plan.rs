@@ -1,126 +1,101 @@
-//! Decides which tests run, and in what order.
+//! Decides which tests run, in which processes, and in what order.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::lists::{LONG, OWN_TASK, Selection, WAITING, WITH_PEERS};
 use super::runner::Job;
-use crate::binaries::{self, Binary, Build};
+use super::tier::Tier;
+use crate::binaries::{self, Binary, Build, Target};
 
-/// The peers' cache of all other tests, so that one that lacks its entry fails on every machine.
-const NO_PEERS: &str = "/nonexistent/add-this-test-to-WITH_PEERS-in-xtask";
+/// The peers' cache of the first tier, so that a test that needs one fails on every machine.
+const NO_PEERS: &str = "/nonexistent/move-this-test-into-a-module-named-peers";
 
-/// The tests of this binary start their own servers, so each is a job. The runner then limits and measures them.
-const SPLIT: &str = "coffer/peers";
-/// This job starts first, because it would otherwise run alone at the end.
-const LONGEST: &str = "operator/controllers";
-/// Tests at a time in one job.
-const THREADS: usize = 3;
+/// The most tests in one process. They share its servers and tables, and run one after the other.
+const TESTS_PER_JOB: usize = 40;
+
+/// How long a test of the first tier may take, without the time in which it waits for a core.
+const FIRST_TIER_LIMIT: Duration = Duration::from_secs(120);
+/// A test with peers has a deadline for each wait, whose message says more than a kill.
+const PEERS_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// Which tests run.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Tier {
+pub(super) enum Scope {
     /// Those that need no peer.
     Quick,
-    /// All except [`LONG`].
+    /// Both tiers.
     Gate,
-    /// Only [`LONG`].
+    /// Only the long tests.
     Long,
-    /// The `peers` targets, without recordings.
+    /// Those of the targets with peers, without recordings.
     Live,
 }
 
-impl Tier {
+impl Scope {
     pub(super) fn build(self) -> Build {
         if self == Self::Quick { Build::Demo } else { Build::Full }
     }
 
-    fn runs(self, binary: &str, test: &str) -> bool {
-        let is_listed = |selection| lists(selection, binary, test);
+    fn includes(self, tier: Tier, target: &Target) -> bool {
         match self {
-            _ if is_listed(OWN_TASK) => false,
-            Self::Quick => !needs_peers(binary, test) && !is_listed(LONG),
-            Self::Gate => !is_listed(LONG),
-            Self::Long => is_listed(LONG),
-            Self::Live => binary.ends_with("/peers"),
+            Self::Quick => tier == Tier::First,
+            Self::Gate => tier <= Tier::Peers,
+            Self::Long => tier == Tier::Long,
+            Self::Live => target.needs_peers && tier <= Tier::Long,
         }
     }
 }
 
-/// What the tests of one job have in common.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Group {
-    name: String,
-    waits: bool,
-    needs_peers: bool,
-}
-
-impl Group {
-    fn of(binary: &str, test: &str) -> Self {
-        let name = match binary {
-            SPLIT => format!("{binary}::{test}"),
-            _ => binary.to_owned(),
-        };
-        Self { name, waits: lists(WAITING, binary, test), needs_peers: needs_peers(binary, test) }
-    }
-
-    fn job(self, binary: &Binary, tier: Tier, tests: &[String]) -> anyhow::Result<Job> {
-        let Self { name, waits, needs_peers } = self;
-        let mut command = binary.command()?;
-        command.args([&format!("--test-threads={THREADS}"), "--exact"]).args(tests);
-        // The test harness reports times only as an unstable option.
-        command.args(["-Zunstable-options", "--report-time"]).env("RUSTC_BOOTSTRAP", "1");
-        // The jobs keep every core busy, so further threads of a Go peer would only spin and switch.
-        command.env("GOMAXPROCS", "1");
-        command.envs((tier == Tier::Live).then_some(("COFFER_LIVE", "1")));
-        command.envs((!needs_peers).then_some(("COFFER_PEERS", NO_PEERS)));
-        Ok(Job { binary: binary.name.clone(), name, command, waits, needs_peers })
-    }
-}
-
-/// Compiles the tests. With filters, only those run whose `folder/target::name` contains one.
-pub(super) fn jobs(tier: Tier, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
-    let is_chosen = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
+/// Compiles the tests. With filters, it compiles only the targets that can have a match.
+pub(super) fn jobs(scope: Scope, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
+    let is_wanted = |target: &Target| {
+        target.runs_by_default && target.may_match(filters) && !(scope == Scope::Quick && target.needs_peers)
+    };
     let mut jobs = Vec::new();
-    for binary in binaries::build(tier.build(), &[])? {
-        let tests = binary.tests()?;
-        // The build of the demo lacks the tests behind a feature.
-        if tier != Tier::Quick {
-            check_entries(&[WITH_PEERS, WAITING, LONG, OWN_TASK], &binary.name, &tests)?;
-        }
-
-        let mut groups = BTreeMap::<Group, Vec<String>>::new();
-        for test in tests.into_iter().filter(|test| is_chosen(&format!("{}::{test}", binary.name))) {
-            if tier.runs(&binary.name, &test) {
-                groups.entry(Group::of(&binary.name, &test)).or_default().push(test);
-            } else if tier == Tier::Gate {
-                let suite = if Tier::Long.runs(&binary.name, &test) { "long" } else { "dr` or `upgrade" };
-                eprintln!("xtask: left to `conformance {suite}`: {}::{test}", binary.name);
+    for binary in binaries::build(scope.build(), is_wanted)? {
+        let target = &binary.target;
+        let mut tests = Vec::new();
+        for test in binary.tests()?.into_iter().filter(|test| target.matches(test, filters)) {
+            let tier = Tier::of(&test, target.needs_peers);
+            if scope.includes(tier, target) {
+                tests.push((tier, test));
+            } else if scope == Scope::Gate {
+                eprintln!("xtask: left to `cargo xtask conformance`: {}::{test}", target.name);
             }
         }
-        for (group, tests) in groups {
-            jobs.push(group.job(&binary, tier, &tests)?);
+
+        let (first, with_peers): (Vec<_>, Vec<_>) = tests.into_iter().partition(|it| it.0 == Tier::First);
+        // The binary's tests each start their own servers, so the limit on processes limits those too.
+        let length = if target.name.starts_with("coffer/") { 1 } else { TESTS_PER_JOB };
+        for tests in deal(with_peers, length).into_iter().chain(deal(first, TESTS_PER_JOB)) {
+            jobs.push(job(&binary, scope, tests)?);
         }
     }
-    // The other jobs without peers wait for nothing, so they keep every core busy until the end.
-    jobs.sort_by_key(|job| (job.name != LONGEST, !job.needs_peers, job.name.clone()));
+    // The first tier waits for nothing, so it keeps every core busy until the end.
+    jobs.sort_by_key(|job| !job.needs_peers);
     Ok(jobs)
 }
 
-fn needs_peers(binary: &str, test: &str) -> bool {
-    binary.ends_with("/peers") || lists(WITH_PEERS, binary, test)
-}
-
-fn lists(selection: Selection, binary: &str, test: &str) -> bool {
-    selection.iter().any(|(name, prefix)| *name == binary && test.starts_with(prefix))
-}
-
-/// Fails if an entry for `binary` selects none of its tests.
-fn check_entries(selections: &[Selection], binary: &str, tests: &[String]) -> anyhow::Result<()> {
-    for (_, prefix) in selections.iter().copied().flatten().filter(|(name, _)| *name == binary) {
-        let exists = tests.iter().any(|test| test.starts_with(prefix));
-        anyhow::ensure!(exists, "{binary} has no test {prefix}; update xtask/src/test/lists.rs");
+/// Splits a list into parts of at most `length`. Neighbours, which often cost alike, go to different parts.
+fn deal<T>(items: Vec<T>, length: usize) -> Vec<Vec<T>> {
+    let count = items.len().div_ceil(length);
+    let mut parts = Vec::from_iter((0..count).map(|_| Vec::new()));
+    for (index, item) in items.into_iter().enumerate() {
+        parts[index % count].push(item);
     }
-    Ok(())
+    parts
+}
+
+fn job(binary: &Binary, scope: Scope, tests: Vec<(Tier, String)>) -> anyhow::Result<Job> {
+    let needs_peers = tests.iter().any(|(tier, _)| *tier != Tier::First);
+    let tests = Vec::from_iter(tests.into_iter().map(|(_, test)| test));
+    let mut command = binary.command()?;
+    command.args(["--test-threads=1", "--exact"]).args(&tests);
+    // The jobs keep every core busy, so further threads of a Go peer would only spin and switch.
+    command.env("GOMAXPROCS", "1");
+    command.envs((scope == Scope::Live).then_some(("COFFER_LIVE", "1")));
+    command.envs((!needs_peers).then_some(("COFFER_PEERS", NO_PEERS)));
+    let limit = if needs_peers { PEERS_LIMIT } else { FIRST_TIER_LIMIT };
+    Ok(Job { binary: binary.target.name.clone(), tests, command, limit, needs_peers })
 }
 
 #[cfg(test)]
@@ -128,27 +103,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_selection_takes_only_its_own_tests_and_must_match() {
-        let selection = &[("a/peers", "kv::"), ("b/peers", "watch::")];
-        assert!(lists(selection, "a/peers", "kv::one"));
-        assert!(!lists(selection, "a/peers", "watch::kv::two"));
-        assert!(check_entries(&[selection], "a/peers", &["kv::one".to_owned()]).is_ok());
-        assert!(check_entries(&[selection], "a/peers", &["watch::kv::two".to_owned()]).is_err());
-    }
-
-    #[test]
-    fn what_ci_leaves_out_is_in_the_long_suite() {
-        for (binary, test, expected) in [
-            ("store/it", "kv::crash::a", [true, true, false]),
-            ("store/peers", "promises::a", [false, true, false]),
-            ("providers/behaviour", "vault::a", [false, true, false]),
-            ("store/peers", "kv::crash::a", [false, false, true]),
-        ] {
-            assert_eq!(
-                [Tier::Quick, Tier::Gate, Tier::Long].map(|it| it.runs(binary, test)),
-                expected,
-                "{test}"
-            );
-        }
+    fn every_test_is_dealt_once() {
+        assert_eq!(deal(Vec::from_iter(0..5), 2), [vec![0, 3], vec![1, 4], vec![2]]);
+        assert_eq!(deal(Vec::<u8>::new(), 2), Vec::<Vec<u8>>::new());
     }
 }

@@ -1,6 +1,6 @@
-//! Runs several test binaries at once and prints the output of each in one piece.
+//! Runs several test processes at once, measures each test, and ends one that is stuck.
 
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -8,84 +8,113 @@ use anyhow::Context as _;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::timing::Timing;
+use super::usage::{cpu_time, time_without_core};
 
-/// A binary that runs this long is stuck. Killing it reveals its output, which names the test. The tests without peers
-/// have no deadline of their own, because a busy machine would miss it.
-const TIMEOUT: Duration = Duration::from_secs(60 * 60);
-
-/// The busy jobs at a time for each core, and as many waiting ones. A test of `coffer/peers` is one job, so this
-/// limits the clusters too. More jobs would only slow each other down, until one misses a timeout.
-const JOBS_PER_CORE: usize = 2;
+/// Many tests mostly wait for a peer. More jobs would only slow each other down, until one misses a timeout.
+const JOBS_PER_CORE: usize = 3;
 
 /// One run of a test binary.
 pub(super) struct Job {
     /// `folder/target`.
     pub(super) binary: String,
-    /// The binary, and its test if the job has only one.
-    pub(super) name: String,
+    /// In the order in which the command runs them, one at a time.
+    pub(super) tests: Vec<String>,
     pub(super) command: Command,
-    /// Whether it mostly waits for timers, and so does not count among the busy jobs.
-    pub(super) waits: bool,
+    /// How long one test may take, without the time in which it waits for a core.
+    pub(super) limit: Duration,
     pub(super) needs_peers: bool,
 }
 
-/// Runs every job, and fails with the names of those that failed.
+/// Runs every job, and fails with the names of the tests that failed.
 pub(super) fn run(jobs: Vec<Job>, timing: &Timing) -> anyhow::Result<()> {
     anyhow::ensure!(!jobs.is_empty(), "no test matches");
-    let (waiting, busy): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| job.waits);
-    let queues = [waiting, busy].map(|jobs| Mutex::new(jobs.into_iter()));
+    let count: usize = jobs.iter().map(|job| job.tests.len()).sum();
+    let queue = Mutex::new(jobs.into_iter());
     let failures = Mutex::new(Vec::new());
     let execute = |mut job: Job| {
         if let Err(error) = job.execute(timing) {
-            failures.lock().expect("not poisoned").push(format!("{}: {error:#}", job.name));
+            failures.lock().expect("not poisoned").push(format!("{}: {error:#}", job.binary));
         }
     };
     std::thread::scope(|scope| {
-        for queue in &queues {
-            for _ in 0..workers() {
-                scope.spawn(|| {
-                    std::iter::from_fn(|| queue.lock().expect("not poisoned").next()).for_each(execute)
-                });
-            }
+        for _ in 0..JOBS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                std::iter::from_fn(|| queue.lock().expect("not poisoned").next()).for_each(execute)
+            });
         }
     });
     let failures = failures.into_inner().expect("not poisoned");
     anyhow::ensure!(failures.is_empty(), "tests failed:\n{}", failures.join("\n"));
+    eprintln!("xtask: all {count} tests passed");
     Ok(())
-}
-
-fn workers() -> usize {
-    JOBS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 impl Job {
     fn execute(&mut self, timing: &Timing) -> anyhow::Result<()> {
         // A file, because a server that outlives its test would keep a pipe open.
         let log = tempfile::NamedTempFile::new()?;
+        let output = || anyhow::Ok(String::from_utf8_lossy(&std::fs::read(log.path())?).into_owned());
         self.command
             .stdin(Stdio::null())
             .stdout(log.as_file().try_clone()?)
             .stderr(log.as_file().try_clone()?);
-        let (status, cpu_time) = wait(&mut self.command, TIMEOUT)?;
-        let output = std::fs::read(log.path())?;
-        let output = String::from_utf8_lossy(&output);
-        print!("     Running {} ({:.1} s of CPU time)\n{output}", self.name, cpu_time.as_secs_f32());
-        timing.processes.add(self.name.clone(), cpu_time);
-        for (test, time) in output.lines().filter_map(test_time) {
-            timing.tests.add(format!("{}::{test}", self.binary), time);
-        }
 
+        let mut child = self.command.spawn().context("cannot start")?;
+        let followed = self.follow(&child, output, timing);
+        if followed.is_err() {
+            child.kill()?;
+        }
+        let status = child.wait()?;
+        let output = output()?;
+        print!("     Running {}\n{output}", self.binary);
+
+        followed?;
         anyhow::ensure!(status.success(), "{status}\n{}", failures(&output));
         anyhow::ensure!(output.contains("test result: ok."), "exited without a test result");
         Ok(())
     }
-}
 
-/// Reads a line such as `test kv::get ... ok <0.25s>`.
-fn test_time(line: &str) -> Option<(&str, Duration)> {
-    let (test, result) = line.strip_prefix("test ")?.split_once(" ... ")?;
-    let (_, seconds) = result.strip_suffix("s>")?.rsplit_once('<')?;
-    Some((test, Duration::try_from_secs_f32(seconds.parse().ok()?).ok()?))
+    /// Waits until the process has ended, and records the CPU time of its tests. The harness prints the name of a test
+    /// before it runs it. Tests that begin and end between two polls count towards their predecessor.
+    fn follow(
+        &self,
+        child: &Child,
+        output: impl Fn() -> anyhow::Result<String>,
+        timing: &Timing,
+    ) -> anyhow::Result<()> {
+        // The process stays in /proc until it is reaped.
+        let without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let mut current = 0;
+        let mut started = Instant::now();
+        let mut used_before = Duration::ZERO;
+        loop {
+            std::thread::sleep(Duration::from_millis(50));
+            let has_ended = waitid(WaitId::Pid(Pid::from_child(child)), without_reaping)?.is_some();
+            let output = output()?;
+            let has_begun = |test: &&String| output.contains(&format!("test {test} "));
+            let latest = current + self.tests[current + 1..].iter().take_while(has_begun).count();
+            if has_ended || latest != current {
+                let used = cpu_time(child.id())?;
+                timing.tests.add(format!("{}::{}", self.binary, self.tests[current]), used - used_before);
+                timing.targets.add(self.binary.clone(), used - used_before);
+                current = latest;
+                started = Instant::now();
+                used_before = used;
+            }
+            if has_ended {
+                return Ok(());
+            }
+
+            let elapsed = started.elapsed();
+            let is_stuck = self.limit < elapsed && self.limit + time_without_core(child.id()) < elapsed;
+            anyhow::ensure!(
+                !is_stuck,
+                "{} is stuck: it has not ended in {:?}",
+                self.tests[current],
+                self.limit
+            );
+        }
+    }
 }
 
 /// The failed tests and the first line of each panic, because a CI service may show only the end of a log.
@@ -102,40 +131,17 @@ fn failures(output: &str) -> String {
     found.join("\n")
 }
 
-/// Also returns the CPU time of the process and its children.
-fn wait(command: &mut Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
-    let mut child = command.spawn().context("cannot start")?;
-    let started = Instant::now();
-    // The process stays in /proc until it is reaped.
-    let without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    while waitid(WaitId::Pid(Pid::from_child(&child)), without_reaping)?.is_none() {
-        if timeout < started.elapsed() {
-            child.kill()?;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    let cpu_time = cpu_time(child.id())?;
-    Ok((child.wait()?, cpu_time))
-}
-
-/// The sum of `utime`, `stime`, `cutime` and `cstime` in proc_pid_stat(5).
-fn cpu_time(process: u32) -> anyhow::Result<Duration> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let (_, fields) = stat.rsplit_once(") ").context("unexpected content in /proc")?;
-    let ticks = fields.split(' ').skip(11).take(4).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
-    Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const PASS: &str = "echo test result: ok.";
 
-    fn job(script: &str, waits: bool) -> Job {
+    fn job(script: &str) -> Job {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
-        Job { binary: "a/it".to_owned(), name: script.to_owned(), command, waits, needs_peers: false }
+        let tests = ["first", "second"].map(str::to_owned).into();
+        Job { binary: script.to_owned(), tests, command, limit: Duration::from_secs(600), needs_peers: false }
     }
 
     fn run(jobs: Vec<Job>) -> anyhow::Result<()> {
@@ -143,42 +149,18 @@ mod tests {
     }
 
     #[test]
-    fn waiting_jobs_are_limited_too() {
-        let running = tempfile::tempdir().unwrap();
-        let script = format!(
-            "cd {} && touch $$ && sleep 0.2 && test $(ls | wc -l) -le {} && rm $$ && {PASS}",
-            running.path().display(),
-            workers()
-        );
-        run((0..3 * workers()).map(|_| job(&script, true)).collect()).unwrap();
-    }
-
-    #[test]
-    fn the_slowest_test_is_listed_first_also_after_a_failure() {
-        let timing = Timing::start();
-        let script = "echo 'test quick ... ok <2.001s>'; echo 'test slow ... FAILED <31.5s>'; false";
-        super::run(vec![job(script, false)], &timing).unwrap_err();
-        assert_eq!(
-            timing.tests.longest("tests"),
-            "xtask: tests\n     31 s  a/it::slow\n      2 s  a/it::quick\n"
-        );
-    }
-
-    #[test]
     fn any_failure_fails_the_run() {
-        run(vec![job(PASS, false), job(PASS, true)]).unwrap();
+        run(vec![job(PASS), job(PASS)]).unwrap();
         assert!(run(Vec::new()).is_err());
         for script in ["echo test result: ok.; exit 101", "kill -9 $$", "exit 0"] {
-            for waits in [false, true] {
-                let error = run(vec![job(PASS, false), job(script, waits), job(PASS, false)]).unwrap_err();
-                assert!(error.to_string().contains(script), "{error}");
-            }
+            let error = run(vec![job(PASS), job(script), job(PASS)]).unwrap_err();
+            assert!(error.to_string().contains(script), "{error}");
         }
     }
 
     #[test]
     fn jobs_after_a_failure_still_run() {
-        let error = run((0..9).map(|_| job("false", false)).collect()).unwrap_err();
+        let error = run((0..9).map(|_| job("false")).collect()).unwrap_err();
         assert_eq!(error.to_string().matches("false").count(), 9);
     }
 
@@ -189,7 +171,15 @@ mod tests {
     }
 
     #[test]
-    fn a_stuck_binary_is_killed() {
-        assert!(!wait(Command::new("sleep").arg("600"), Duration::ZERO).unwrap().0.success());
+    fn a_stuck_test_is_named_and_ended() {
+        let job = Job { limit: Duration::ZERO, ..job("") };
+        let mut child = Command::new("sleep").arg("600").spawn().unwrap();
+        let output = || Ok("test first ... ok\ntest second ... ".to_owned());
+        let error = job.follow(&child, output, &Timing::start()).unwrap_err();
+        child.kill().and_then(|()| child.wait()).unwrap();
+        assert!(error.to_string().starts_with("second is stuck"), "{error}");
+
+        let error = run(vec![Job { limit: Duration::ZERO, ..self::job("exec sleep 600") }]).unwrap_err();
+        assert!(error.to_string().contains("first is stuck"), "{error}");
     }
 }

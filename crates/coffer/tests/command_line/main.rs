@@ -21,7 +21,6 @@ mod operator;
 mod output;
 mod pages;
 mod project;
-mod readme;
 mod run;
 mod running;
 mod signals;

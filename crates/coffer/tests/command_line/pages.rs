@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use coffer_model::annotations::names::{Form, Name, SECTIONS};
 use coffer_sim::pages::path;
 use coffer_sim::peers::run;
+use coffer_sim::readme;
 use regex::Regex;
 
 use super::fixture::coffer;
-use super::readme;
 
 pub(super) fn read(file: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(file).unwrap_or_else(|why| panic!("{file:?}: {why}"))).into_owned()

@@ -119,34 +119,42 @@ async fn one_time_passwords_match_rfc_6238_and_eso() {
 }
 
 #[cfg(feature = "peers")]
-#[tokio::test]
-async fn openssh_signs_and_verifies_with_generated_keys() {
-    let cases = [
-        (json!({}), "2048 ", "no comment (RSA)"),
-        (json!({"keyType": "ecdsa"}), "256 ", "(ECDSA)"),
-        (json!({"keyType": "ecdsa", "keySize": 384}), "384 ", "(ECDSA)"),
-        (json!({"keyType": "ecdsa", "keySize": 521}), "521 ", "(ECDSA)"),
-        (json!({"keyType": "ed25519", "comment": "deploy key"}), "256 ", "deploy key (ED25519)"),
-    ];
-    for (spec, bits, kind) in cases {
-        let keys = run(&World::default(), "SSHKey", spec).await.unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        let key = tempfile::NamedTempFile::new_in(&directory).unwrap();
-        std::fs::write(&key, keys["privateKey"].as_str().unwrap()).unwrap();
-        let keygen = |arguments: &[&str]| {
-            let mut command = std::process::Command::new(coffer_sim::peers::program("ssh-keygen"));
-            command.args(arguments).env_remove("SSH_AUTH_SOCK").current_dir(&directory);
-            let output = command.output().unwrap();
-            assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-            String::from_utf8(output.stdout).unwrap()
-        };
-        let path = key.path().to_str().unwrap();
-        assert_eq!(keygen(&["-y", "-f", path]), keys["publicKey"]);
-        std::fs::write(directory.path().join("public"), keys["publicKey"].as_str().unwrap()).unwrap();
-        let summary = keygen(&["-l", "-f", "public"]);
-        assert!(summary.starts_with(bits) && summary.trim_end().ends_with(kind), "{summary}");
-        let signature = keygen(&["-Y", "sign", "-n", "test", "-f", path]);
-        std::fs::write(directory.path().join("signature"), signature).unwrap();
-        keygen(&["-Y", "check-novalidate", "-n", "test", "-s", "signature"]);
+mod peers {
+    use super::*;
+
+    #[tokio::test]
+    async fn openssh_signs_and_verifies_with_generated_keys() {
+        let cases = [
+            (json!({}), "2048 ", "no comment (RSA)"),
+            (json!({"keyType": "ecdsa"}), "256 ", "(ECDSA)"),
+            (json!({"keyType": "ecdsa", "keySize": 384}), "384 ", "(ECDSA)"),
+            (json!({"keyType": "ecdsa", "keySize": 521}), "521 ", "(ECDSA)"),
+            (json!({"keyType": "ed25519", "comment": "deploy key"}), "256 ", "deploy key (ED25519)"),
+        ];
+        for (spec, bits, kind) in cases {
+            let keys = run(&World::default(), "SSHKey", spec).await.unwrap();
+            let directory = tempfile::tempdir().unwrap();
+            let key = tempfile::NamedTempFile::new_in(&directory).unwrap();
+            std::fs::write(&key, keys["privateKey"].as_str().unwrap()).unwrap();
+            let keygen = |arguments: &[&str]| {
+                let mut command = std::process::Command::new(coffer_sim::peers::program("ssh-keygen"));
+                command.args(arguments).env_remove("SSH_AUTH_SOCK").current_dir(&directory);
+                let output = command.output().unwrap();
+                assert!(
+                    output.status.success(),
+                    "{arguments:?}: {}",
+                    String::from_utf8_lossy(&output.stderr)
+                );
+                String::from_utf8(output.stdout).unwrap()
+            };
+            let path = key.path().to_str().unwrap();
+            assert_eq!(keygen(&["-y", "-f", path]), keys["publicKey"]);
+            std::fs::write(directory.path().join("public"), keys["publicKey"].as_str().unwrap()).unwrap();
+            let summary = keygen(&["-l", "-f", "public"]);
+            assert!(summary.starts_with(bits) && summary.trim_end().ends_with(kind), "{summary}");
+            let signature = keygen(&["-Y", "sign", "-n", "test", "-f", path]);
+            std::fs::write(directory.path().join("signature"), signature).unwrap();
+            keygen(&["-Y", "check-novalidate", "-n", "test", "-s", "signature"]);
+        }
     }
 }

@@ -21,8 +21,6 @@ mod beyondtrust_workload;
 mod bitwarden;
 #[cfg(feature = "chef")]
 mod chef;
-#[cfg(feature = "peers")]
-mod cloud;
 #[cfg(feature = "cloudrusm")]
 mod cloudru;
 #[cfg(feature = "cloudsmith")]
@@ -64,8 +62,6 @@ mod infisical;
 mod injection;
 #[cfg(feature = "keepersecurity")]
 mod keeper;
-#[cfg(feature = "peers")]
-mod kubernetes;
 mod local_generators;
 #[cfg(feature = "nebiusmysterybox")]
 mod nebius;
@@ -87,6 +83,8 @@ mod own_namespace;
 mod passbolt;
 #[cfg(feature = "passworddepot")]
 mod password_depot;
+#[cfg(feature = "peers")]
+mod peers;
 #[cfg(feature = "previder")]
 mod previder;
 #[cfg(feature = "pulumi")]
@@ -106,8 +104,6 @@ mod subject;
 mod suite;
 mod tls_advice;
 mod unknown_requests;
-#[cfg(feature = "peers")]
-mod vault;
 mod vault_requests;
 #[cfg(feature = "volcengine")]
 mod volcengine;

@@ -15,23 +15,6 @@ fn server(world: &World, mut spec: Json) -> Json {
     spec
 }
 
-#[cfg(feature = "peers")]
-#[tokio::test]
-async fn an_empty_auth_namespace_is_the_root() {
-    let (world, server) = (World::default(), crate::vault::Server::shared());
-    server.put("sys/namespaces/child", json!({}));
-    server.put("child/sys/mounts/login", json!({"type": "kv"}));
-    server.put("child/login/proof", json!({"value": "in the child"}));
-    let mut spec = server.login_spec(server.app_role(&world, "parent", json!({})));
-    spec["namespace"] = "child".into();
-    assert!(world.open("vault", &spec).await.is_err());
-    spec["auth"]["namespace"] = "".into();
-    for provider in ["vault", "openBao"] {
-        let clients = world.open(provider, &spec).await.unwrap();
-        assert_eq!(read(&clients, "proof", "value").await.unwrap(), "in the child");
-    }
-}
-
 #[tokio::test]
 async fn a_store_without_auth_sends_no_token() {
     let mut world = World::default();
@@ -137,5 +120,26 @@ async fn only_a_rejection_blames_the_credentials() {
         world.network.inject(0..usize::MAX, fault);
         let message = clients.reader.validate().await.map(drop).unwrap_err().message;
         assert_eq!(message.contains("invalid vault credentials"), is_rejected, "{message}");
+    }
+}
+
+#[cfg(feature = "peers")]
+mod peers {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_empty_auth_namespace_is_the_root() {
+        let (world, server) = (World::default(), crate::peers::vault::Server::shared());
+        server.put("sys/namespaces/child", json!({}));
+        server.put("child/sys/mounts/login", json!({"type": "kv"}));
+        server.put("child/login/proof", json!({"value": "in the child"}));
+        let mut spec = server.login_spec(server.app_role(&world, "parent", json!({})));
+        spec["namespace"] = "child".into();
+        assert!(world.open("vault", &spec).await.is_err());
+        spec["auth"]["namespace"] = "".into();
+        for provider in ["vault", "openBao"] {
+            let clients = world.open(provider, &spec).await.unwrap();
+            assert_eq!(read(&clients, "proof", "value").await.unwrap(), "in the child");
+        }
     }
 }

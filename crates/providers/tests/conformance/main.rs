@@ -10,7 +10,7 @@ mod network;
 mod subject;
 #[path = "../behaviour/suite.rs"]
 mod suite;
-#[path = "../behaviour/vault/mod.rs"]
+#[path = "../behaviour/peers/vault/mod.rs"]
 mod vault;
 #[path = "../behaviour/world.rs"]
 mod world;

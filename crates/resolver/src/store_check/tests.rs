@@ -284,18 +284,6 @@ async fn the_callers_cloud_identity_is_used_only_on_request() {
 }
 
 #[test]
-fn a_passbolt_login_passes_although_the_probe_is_not_a_valid_key() {
-    let result = Some(Ok(observe::Response { status: 200, wants_tls: false }));
-    let attempt = Attempt {
-        provider: registry::store("passbolt"),
-        events: &[observe::Event::Request { https: true, host: "passbolt.example.com".to_owned(), result }],
-        ending: Ending::Probed(Some(ProviderError::config("the key is not a UUID"))),
-        ambient_credentials: false,
-    };
-    assert_eq!(judge::steps(&attempt).last().map(|step| step.status), Some(Status::Passed));
-}
-
-#[test]
 fn the_advice_for_a_rejected_service_account_names_it() {
     let result = Some(Ok(observe::Response { status: 403, wants_tls: false }));
     let events = [
@@ -330,5 +318,26 @@ async fn the_advice_for_an_api_server_is_about_resources_and_permissions() {
         (&kubernetes, Server(201, r#"{"kind": "SelfSubjectRulesReview"}"#), "the verb get"),
     ] {
         expect(provider, server, false, "ppppf", text).await;
+    }
+}
+
+/// This provider is not in the default build.
+mod peers {
+    use super::*;
+
+    #[test]
+    fn a_passbolt_login_passes_although_the_probe_is_not_a_valid_key() {
+        let result = Some(Ok(observe::Response { status: 200, wants_tls: false }));
+        let attempt = Attempt {
+            provider: registry::store("passbolt"),
+            events: &[observe::Event::Request {
+                https: true,
+                host: "passbolt.example.com".to_owned(),
+                result,
+            }],
+            ending: Ending::Probed(Some(ProviderError::config("the key is not a UUID"))),
+            ambient_credentials: false,
+        };
+        assert_eq!(judge::steps(&attempt).last().map(|step| step.status), Some(Status::Passed));
     }
 }

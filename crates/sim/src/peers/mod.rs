@@ -5,6 +5,8 @@
 //! the test that wants it, never a skip.
 
 mod api;
+pub mod chart;
+mod client;
 mod coffer;
 mod eso;
 mod etcd;
@@ -22,6 +24,7 @@ mod roles;
 use std::path::PathBuf;
 
 pub use api::Api;
+pub use client::{block_on, client};
 pub use coffer::Coffer;
 pub use eso::Eso;
 pub use etcd::Etcd;

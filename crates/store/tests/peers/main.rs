@@ -2,10 +2,22 @@
 //!
 //! `COFFER_PEERS` names the directory with `bin/etcd`; without it they fail.
 
-#[path = "../it/kv/shared.rs"]
-mod kv;
-#[path = "../it/linearizability/mod.rs"]
-mod linearizability;
+#[path = "../it/kv"]
+mod kv {
+    pub(crate) mod helpers;
+    pub(crate) mod suite;
+}
+/// store/it runs the same tests on the same engine, with fewer rounds.
+#[path = "../it"]
+mod long {
+    use crate::kv::helpers;
+
+    #[path = "kv/crash.rs"]
+    mod crash;
+    #[path = "kv/kill.rs"]
+    mod kill;
+    pub(crate) mod linearizability;
+}
 #[path = "../it/registry/mod.rs"]
 mod registry;
 
@@ -15,6 +27,8 @@ mod etcd_history;
 mod network;
 mod snapshot;
 mod tls;
+
+use long::linearizability;
 
 mod promises {
     crate::kv::suite::promises!(crate::etcd::fixture);

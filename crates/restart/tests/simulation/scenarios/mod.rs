@@ -1,6 +1,6 @@
 //! The rules of the real-cluster scenarios that CI leaves to `conformance long`, on the simulated clock.
 //!
-//! The comment of each test names its scenarios in `crates/coffer/tests/peers/restart`.
+//! The comment of each test names its scenarios in `crates/coffer/tests/secrets/restart`.
 //!
 //! The tests share a notation. Workloads are named by one letter, so `"aab"` means that `a` was restarted twice and
 //! then `b`. A key is `[NAMESPACE:]OBJECT[.KEY]`, where the namespace defaults to `n` and the key to `pw`. The

@@ -170,3 +170,8 @@ pub(crate) async fn ends_with(watch: &mut WatchStream) -> KvError {
         }
     }
 }
+
+/// The full name of the running test, which its thread has.
+pub(crate) fn this_test() -> String {
+    std::thread::current().name().expect("the test's own thread").to_owned()
+}

@@ -13,7 +13,7 @@ use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::{Kv, Op, Txn};
 use futures::future::join_all;
 
-use super::helpers::{bytes, prefix, put_op};
+use super::helpers::{bytes, prefix, put_op, this_test};
 
 /// The environment variable that makes this test run as the child, in the directory that it names.
 const CHILD: &str = "COFFER_KILL_TEST_DIRECTORY";
@@ -67,12 +67,7 @@ type Acknowledged = BTreeMap<(usize, usize), i64>;
 
 fn run_and_kill(directory: &Path, after: Duration) -> Acknowledged {
     let mut child = Command::new(std::env::current_exe().expect("this test"))
-        .args([
-            "--exact",
-            "kv::kill::a_killed_process_loses_nothing_that_was_acknowledged",
-            "--nocapture",
-            "--test-threads=1",
-        ])
+        .args(["--exact", &this_test(), "--nocapture", "--test-threads=1"])
         .env(CHILD, directory)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

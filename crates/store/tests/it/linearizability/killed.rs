@@ -17,6 +17,7 @@ use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::{Kv, Revision, WatchMessage};
 
 use super::{CLIENTS, RunLength, seed, verify};
+use crate::kv::helpers::this_test;
 
 /// The environment variable that makes this test run as the child. It holds the seed, the revision to watch
 /// from and the directory.
@@ -54,12 +55,7 @@ async fn child(text: &str) {
 /// Starts the child, kills it once it has run for `after`, and returns the lines of its history.
 fn run_and_kill(directory: &Path, seed: u64, from: Revision, after: Duration) -> Vec<String> {
     let mut child = Command::new(std::env::current_exe().expect("this test"))
-        .args([
-            "--exact",
-            "linearizability::killed::embedded_process_killed_under_load",
-            "--nocapture",
-            "--test-threads=1",
-        ])
+        .args(["--exact", &this_test(), "--nocapture", "--test-threads=1"])
         .env(CHILD, serde_json::json!([seed, from, directory]).to_string())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -14,7 +14,7 @@ use kube::Client;
 use crate::kinds;
 use crate::list::Discovery;
 
-/// The interval at which a missing CRD is checked again, and at which a caller who may not watch lists instead.
+/// The interval at which a missing CRD is checked again.
 const POLL: Duration = Duration::from_secs(30);
 /// The time for which a watch can be interrupted before that counts as a gap.
 const GRACE: Duration = Duration::from_secs(5);
@@ -70,8 +70,6 @@ pub struct Watch<'a> {
     /// The namespace to watch, or "" for all.
     pub namespace: &'a str,
     pub resource: Resource,
-    /// Whether a caller who may only list gets a new list every 30 s, instead of a failure.
-    pub may_poll: bool,
 }
 
 impl Watch<'_> {
@@ -132,22 +130,13 @@ impl Watch<'_> {
             config = config.fields("reason=FailedMount");
         }
         let source = ListWatch::new(self.client.clone(), version, self.namespace, config);
-        let mut updates = source.needs_watch(!self.may_poll).updates(self.clock);
+        let mut updates = source.needs_watch().updates(self.clock);
 
-        let mut has_just_listed = false;
         while let Some(update) = progress.next(&mut updates).await {
-            let follows_list =
-                std::mem::replace(&mut has_just_listed, matches!(update, Update::Event(Event::InitDone)));
             match update {
                 Update::Event(event) => apply(event),
                 // `outages` tracks the resources whose requests keep failing.
                 Update::Current => self.outages.succeeded(version.plural),
-                // A 403 right after a list means that Coffer may list but not watch. It then polls, if allowed.
-                Update::Failed(error) if error.code == 403 && self.may_poll && follows_list => {
-                    self.outages.succeeded(version.plural);
-                    progress.enter(Phase::Watching);
-                    self.clock.sleep(POLL).await;
-                }
                 Update::Failed(error) => {
                     // Stop if the version is not served, and otherwise report the failure. A 410 only calls for a new
                     // list.

@@ -177,10 +177,6 @@ impl Pod {
             (ConsumerKind::SubPath, UseKind::SubPath) => {
                 (&it.place, &it.volume, &it.sub_path) == (&usage.container, &usage.volume, &usage.sub_path)
             }
-            // The node of Coffer 0.1.1 and earlier mounts a copy for `subPath: .`, and reports it as a subPath.
-            (ConsumerKind::SubPath, UseKind::File) => {
-                it.volume == usage.volume && uses::is_whole(&it.sub_path)
-            }
             (ConsumerKind::PullCredential, UseKind::PullCredential) => true,
             _ => false,
         })

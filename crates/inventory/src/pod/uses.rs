@@ -323,7 +323,7 @@ impl Use {
 }
 
 /// Whether a `subPath` names the volume itself, as "" and "." do. Such a mount follows changes.
-pub(super) fn is_whole(sub_path: &str) -> bool {
+fn is_whole(sub_path: &str) -> bool {
     sub_path.split('/').all(|part| matches!(part, "" | "."))
 }
 

@@ -99,8 +99,6 @@ impl Restarter {
             namespace: &self.settings.namespace,
             resource,
             outages: if resource == kinds::ROLLOUTS { &self.rollout_outages } else { &self.watch_outages },
-            // The roles of earlier releases cannot watch workloads.
-            may_poll: kinds::CONTROLLERS.contains(&resource),
         }
     }
 

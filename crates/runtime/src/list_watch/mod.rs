@@ -126,11 +126,11 @@ impl ListWatch {
         Self { streams: false, ..self }
     }
 
-    /// Sets whether it is a failure if the server denies the watch that streams the initial list. By default, a caller
+    /// Makes it a failure if the server denies the watch that streams the initial list. By default, a caller
     /// that may list but not watch polls instead, with a new list after each retry delay.
     #[must_use]
-    pub fn needs_watch(self, needs_watch: bool) -> Self {
-        Self { needs_watch, ..self }
+    pub fn needs_watch(self) -> Self {
+        Self { needs_watch: true, ..self }
     }
 
     /// Sets the delay before the first retry of a failed list or watch. It defaults to a second, and doubles with each

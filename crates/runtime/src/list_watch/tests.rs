@@ -161,7 +161,7 @@ async fn only_a_whole_stream_counts_as_a_list() {
         (&["403", "page 7", "403"], "LIST listed WATCH=7 failed=403 1s STREAM"),
     ];
     check("STREAM", cases).await;
-    assert_eq!(run(&["403"], |source, _| source.needs_watch(true)).await, "STREAM failed=403 1s STREAM");
+    assert_eq!(run(&["403"], |source, _| source.needs_watch()).await, "STREAM failed=403 1s STREAM");
 }
 
 #[tokio::test]

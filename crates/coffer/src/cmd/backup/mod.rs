@@ -245,9 +245,8 @@ fn post(path: &str) -> Result<http::Request<Vec<u8>>, Failure> {
 fn rejected(server: &Server, error: &kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) if status.code == 404 => {
-            Failure::unreachable(format!("{} does not support this command", server.url)).next(
-                "for kube-apiserver, use etcdctl; for an older Coffer server, stop it and use --data-dir",
-            )
+            Failure::unreachable(format!("{} does not support this command", server.url))
+                .next("for kube-apiserver, use etcdctl")
         }
         error => crate::client::unreachable(&server.url, error),
     }

@@ -336,9 +336,6 @@ impl Procedure for Failover {
                 entry.notes.push(note.to_owned());
                 entry.notes.extend(planned.recovery_advice());
             }
-            (Step::AwaitLease, _) => {
-                entry.notes.push("Stop replicators of an earlier release yourself.".to_owned())
-            }
             (Step::AwaitPromotion, _) => {
                 entry.notes.push(RESTART_MANAGER.to_owned());
             }

@@ -157,7 +157,6 @@ impl Monitor {
             namespace: &self.settings.namespace,
             resource,
             outages: &self.outages,
-            may_poll: false,
         }
     }
 

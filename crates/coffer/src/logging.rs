@@ -124,7 +124,7 @@ mod tests {
         let filter = EnvFilter::new("trace,kube_client=trace");
         tracing::subscriber::with_default(tracing_subscriber::registry().with(output_layer(filter)), || {
             assert!(!tracing::enabled!(target: "kube_client::client", Level::ERROR));
-            assert!(tracing::enabled!(target: "kube_runtime::watcher", Level::TRACE));
+            assert!(tracing::enabled!(target: "coffer_runtime::list_watch", Level::TRACE));
         });
     }
 }

@@ -8,12 +8,11 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kube::runtime::watcher::Event;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::api::{ObjectKey, Resource};
-use crate::list_watch::Update;
+use crate::list_watch::{Event, Update};
 
 /// An object as it is cached: reduced to the part that the cache's owner needs.
 #[derive(Debug, Clone)]

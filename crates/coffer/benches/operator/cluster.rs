@@ -2,20 +2,18 @@
 //! properties of a remote key of its own, and every fourth renders a template.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use coffer_runtime::api::{Api, EVENTS, NAMESPACES, ObjectKey, Resource, SECRETS};
 use coffer_runtime::client::Sources;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::informer;
+use coffer_runtime::list_watch::{Config, Event, ListWatch, Update};
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, program};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use k8s_openapi::ByteString;
 use kube::api::DynamicObject;
-use kube::runtime::WatchStreamExt as _;
-use kube::runtime::watcher::{self, Event};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
@@ -103,9 +101,9 @@ impl Cluster {
         self.api.create::<IgnoredAny>(resource, key, "", &object, "").await.expect("created");
     }
 
-    fn events(&self) -> BoxStream<'static, watcher::Result<Event<DynamicObject>>> {
-        let objects = informer::dynamic(self.api.client().clone(), &EXTERNAL_SECRETS, "");
-        watcher::watcher(objects, watcher::Config::default()).default_backoff().boxed()
+    fn events(&self) -> BoxStream<'static, Update<DynamicObject>> {
+        static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
+        ListWatch::new(self.api.client().clone(), &EXTERNAL_SECRETS, "", Config::default()).updates(&*CLOCK)
     }
 
     /// Waits until every ExternalSecret is ready. Returns false if progress stalls.
@@ -114,7 +112,7 @@ impl Cluster {
         let mut ready = HashSet::new();
         while ready.len() < self.size as usize {
             let Ok(Some(event)) = tokio::time::timeout(STALL, events.next()).await else { return false };
-            if let Ok(Event::Apply(object) | Event::InitApply(object)) = event
+            if let Update::Event(Event::Apply(object) | Event::InitApply(object)) = event
                 && object.data["status"]["conditions"][0]["status"] == "True"
             {
                 ready.insert(object.metadata.name);
@@ -139,8 +137,8 @@ impl Cluster {
     pub(crate) fn refreshes(&self) -> BoxStream<'static, ()> {
         let mut times = HashMap::new();
         let events = self.events();
-        let mut refresh = move |event: watcher::Result<Event<DynamicObject>>| {
-            let Ok(Event::Apply(object) | Event::InitApply(object)) = event else { return None };
+        let mut refresh = move |event: Update<DynamicObject>| {
+            let Update::Event(Event::Apply(object) | Event::InitApply(object)) = event else { return None };
             let time = &object.data["status"]["refreshTime"];
             times.insert(object.metadata.name, time.clone()).filter(|earlier| earlier != time).map(drop)
         };

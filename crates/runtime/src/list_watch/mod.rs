@@ -20,7 +20,6 @@ use coffer_types::time::Clock;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http::header::ACCEPT;
 use kube::core::{ApiResource, DynamicResourceScope, WatchEvent};
-pub use kube::runtime::watcher::{Config, Event};
 use serde::de::DeserializeOwned;
 
 use self::reflector::{Reflector, State};
@@ -34,6 +33,53 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The server ends each watch within this time, before the five minutes after which many proxies cut it.
 const WATCH_SECONDS: u32 = 290;
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
+
+/// The objects that a list and watch selects, and the size of its pages.
+#[derive(Debug, Clone)]
+pub struct Config {
+    field_selector: Option<String>,
+    label_selector: Option<String>,
+    page_size: u32,
+}
+
+impl Default for Config {
+    /// All objects, in pages of client-go's size.
+    fn default() -> Self {
+        Self { field_selector: None, label_selector: None, page_size: 500 }
+    }
+}
+
+impl Config {
+    /// Selects objects by their fields.
+    pub fn fields(self, selector: &str) -> Self {
+        Self { field_selector: Some(selector.to_owned()), ..self }
+    }
+
+    /// Selects objects by their labels.
+    pub fn labels(self, selector: &str) -> Self {
+        Self { label_selector: Some(selector.to_owned()), ..self }
+    }
+
+    /// Sets the most objects in one page of a list.
+    pub fn page_size(self, page_size: u32) -> Self {
+        Self { page_size, ..self }
+    }
+}
+
+/// A step of a list, or a change that a watch has seen.
+#[derive(Debug, Clone)]
+pub enum Event<K> {
+    /// A list begins.
+    Init,
+    /// An object of that list.
+    InitApply(K),
+    /// The list is complete, so every object that it lacks is gone.
+    InitDone,
+    /// An object was created or changed.
+    Apply(K),
+    /// An object was deleted.
+    Delete(K),
+}
 
 /// What a list and watch reports to its consumer: an object, or a change in the health of the watch.
 #[derive(Debug)]
@@ -159,11 +205,11 @@ impl ListWatch {
 
     /// Returns the list in pages, without a watch.
     pub fn pages(&self) -> Pages {
-        let limit = self.config.page_size.map(|size| size.to_string());
+        let limit = self.config.page_size.to_string();
         let query = [
             ("fieldSelector", self.config.field_selector.as_deref()),
             ("labelSelector", self.config.label_selector.as_deref()),
-            ("limit", limit.as_deref()),
+            ("limit", Some(&*limit)),
         ];
         Pages::new(&self.client, self.path(&self.namespace, &query))
     }
@@ -197,7 +243,7 @@ impl ListWatch {
             ("timeoutSeconds", Some(&*seconds)),
             ("fieldSelector", self.config.field_selector.as_deref()),
             ("labelSelector", self.config.label_selector.as_deref()),
-            ("allowWatchBookmarks", (self.config.bookmarks || version.is_none()).then_some("true")),
+            ("allowWatchBookmarks", Some("true")),
             ("sendInitialEvents", version.is_none().then_some("true")),
             ("resourceVersionMatch", version.is_none().then_some("NotOlderThan")),
             ("resourceVersion", version),

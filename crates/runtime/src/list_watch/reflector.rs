@@ -5,12 +5,11 @@ use std::time::Duration;
 use coffer_types::time::{Clock, backoff};
 use futures::stream::{BoxStream, StreamExt as _};
 use kube::core::{ObjectMeta, WatchEvent};
-use kube::runtime::watcher::Event;
 use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::position::Position;
-use super::{ListWatch, MAX_PAUSE, Update, WATCH_SECONDS, Watchable};
+use super::{Event, ListWatch, MAX_PAUSE, Update, WATCH_SECONDS, Watchable};
 use crate::api::ApiError;
 use crate::pages::Pages;
 
@@ -73,7 +72,7 @@ pub(super) struct Reflector<'a> {
 impl<'a> Reflector<'a> {
     pub(super) fn new(source: ListWatch, clock: &'a dyn Clock) -> Self {
         let position = Position::default();
-        let seconds = source.config.timeout.unwrap_or(WATCH_SECONDS * jitter(clock) / 1000);
+        let seconds = WATCH_SECONDS * jitter(clock) / 1000;
         Self { seconds, source, clock, position, listed: Duration::ZERO, failures: 0, paused_until: None }
     }
 

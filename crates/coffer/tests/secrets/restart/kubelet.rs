@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_runtime::api::PODS;
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::list_watch::{Config, Event, ListWatch, Update};
 use futures::StreamExt as _;
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
-use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -56,12 +58,13 @@ impl Kubelet {
 
     /// Watches all pods, records each event in the journal, and advances the pod.
     pub(super) async fn run(self: Arc<Self>) {
-        let pods = watcher(Api::<Pod>::all(self.client.clone()), watcher::Config::default());
-        let mut events = pods.default_backoff().boxed();
-        while let Some(event) = events.next().await {
-            let (pod, exists) = match event {
-                Ok(watcher::Event::Apply(pod) | watcher::Event::InitApply(pod)) => (json!(pod), true),
-                Ok(watcher::Event::Delete(pod)) => (json!(pod), false),
+        let clock = SystemClock::new();
+        let mut updates =
+            ListWatch::new(self.client.clone(), &PODS, "", Config::default()).updates::<Pod>(&clock);
+        while let Some(update) = updates.next().await {
+            let (pod, exists) = match update {
+                Update::Event(Event::Apply(pod) | Event::InitApply(pod)) => (json!(pod), true),
+                Update::Event(Event::Delete(pod)) => (json!(pod), false),
                 _ => continue,
             };
 

@@ -123,8 +123,8 @@ SDKS = {
 # SDKs that need an older Python: name -> key in CONDA. Keystone depends on elementpath 4, which rejects the
 # Unicode 17 of Python 3.15.
 SDK_PYTHONS = {"barbican": "python-3.14"}
-# The last release of Coffer, built from the repository's history: name -> commit.
-RELEASES = {f"coffer-{commit}": commit for commit in ("23e8d210",)}
+# The last release of Coffer, and the last one that trusts every namespace, from the repository's history.
+RELEASES = {f"coffer-{commit}": commit for commit in ("ce552992", "23e8d210")}
 # Programs from crates.io: name -> version.
 CRATES = {"mdbook": "0.5.2", "mdbook-mermaid": "0.17.0"}
 MAVEN_DEPENDENCY_PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0"

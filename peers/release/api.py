@@ -16,6 +16,7 @@ VERSIONS = {
     "replicasets": "apps/v1",
     "externalsecrets": "external-secrets.io/v1",
     "generatorstates": "generators.external-secrets.io/v1alpha1",
+    "leases": "coordination.k8s.io/v1",
     "rotations": "coffer.dev/v1alpha1",
 }
 CLUSTER_SCOPED = ("namespaces", "validatingadmissionpolic")

@@ -53,7 +53,7 @@ SAMPLE = {
     "account": ["emergency", "original"],
     "token": ["issuing", "orphaned", "overdue"],
     "key": ["delivering", "terminating"],
-    "lease": ["halted", "retiring"],
+    "lease": ["untraced", "halted", "retiring"],
     "grafana": ["untraced", "deleted"],
     "gitlab": ["verifying", "paused", "undone"],
 }

@@ -197,12 +197,13 @@ class Team:
         self.await_status("generatorstates", obstacle)
 
 
-def create_freeze(cluster: Cluster) -> None:
+def create_freeze(cluster: Cluster, allows_dry_runs: bool) -> None:
     """A target keeps its values while its namespace has the label `frozen`."""
     rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["secrets"]}
+    is_unchanged = "object.metadata.name != 'db' || object.data == oldObject.data"
     policy = {
         "matchConstraints": {"resourceRules": [rule], "namespaceSelector": {"matchLabels": {"frozen": "true"}}},
-        "validations": [{"expression": "object.metadata.name != 'db' || object.data == oldObject.data"}],
+        "validations": [{"expression": f"request.dryRun || {is_unchanged}" if allows_dry_runs else is_unchanged}],
     }
     cluster.create(ADMISSION, "ValidatingAdmissionPolicy", "freeze", spec=policy)
     binding = {"policyName": "freeze", "validationActions": ["Deny"]}
@@ -246,7 +247,7 @@ def record(recorder: Recorder) -> dict[str, Any]:
         cluster = Cluster(recorder)
         cluster.proxy = issuers.proxy
         stack.enter_context(cluster.api_server(has_escrow=False))
-        create_freeze(cluster)
+        create_freeze(cluster, allows_dry_runs=False)
 
         teams = [Team(cluster, case) for case in chosen_cases(issuers)]
         with cluster.operator():

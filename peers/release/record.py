@@ -29,6 +29,7 @@ SECRET = "/registry/secrets/default/db"
 OFFLINE = [
     "audit --data-dir=data --config=data/encryption.yaml",
     "audit --data-dir=data --config=other.yaml",
+    "check --filename=template.yaml",
     f"inspect {SECRET} --data-dir=data --config=data/encryption.yaml",
     f"inspect {SECRET} --data-dir=data --config=other.yaml",
     f"inspect {SECRET} --file=envelope",
@@ -48,7 +49,10 @@ ONLINE = [
     "trace secret/db",
     "trace secret/login",
     "audit --api-server",
+    "check -A",
+    "credentials -A",
     f"inspect {SECRET} --api-server",
+    "keys doctor",
     "keys migrate secrets widgets.example.com",
     "keys export --config=data/encryption.yaml --plain --dry-run",
     "keys history",
@@ -58,6 +62,7 @@ ONLINE = [
     "keys root create --root-file=root --dry-run",
     "keys rotate --dry-run",
     "keys status",
+    "operator detach --dry-run",
     "operator hand-back --dry-run",
     "operator plan",
     "restart --status",
@@ -112,7 +117,7 @@ INPUTS = {
 # The node's volumes are in memory, and the kubeconfig names a port that changes.
 NOT_ARCHIVED = ["node", "kubeconfig", "lock"]
 # The files that only some recordings have.
-OPTIONAL = ["identity", "keys.age", "encrypted-leases", *INPUTS]
+OPTIONAL = ["identity", "keys.age", "encrypted-leases", "kms-keys", *INPUTS]
 
 
 def free_url() -> str:

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context;
 
 /// The peer that is the last release, which the suite `upgrade` builds.
-pub(crate) const RELEASED: &str = "coffer-23e8d210";
+pub(crate) const RELEASED: &str = "coffer-ce552992";
 
 /// The checkout's root.
 pub(crate) fn root() -> PathBuf {

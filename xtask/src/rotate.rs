@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use crate::cluster::{Cluster, Maker, Setup};
-use crate::peers::{RELEASED, install};
+use crate::peers::install;
 
 /// The parts and cases that need further peers.
 const PEERS: [(&str, &[&str]); 15] = [
@@ -15,7 +15,7 @@ const PEERS: [(&str, &[&str]); 15] = [
     ("deaf-server", &["redis-server"]),
     ("drivers", &["go-drivers", "jdbc-drivers", "mysqld", "node-drivers", "python-drivers"]),
     ("hosted", &["mysqld", "pgbouncer", "postgres-18"]),
-    ("isolation", &[RELEASED, "moto"]),
+    ("isolation", &["coffer-23e8d210", "moto"]),
     ("mysql", &["mysqld"]),
     ("passwords", &["redis-server"]),
     ("postgres", &["pgbouncer"]),

@@ -4,6 +4,7 @@
 
 mod credentials;
 mod escrow;
+mod kms;
 mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,11 @@ use crate::quiet;
 /// A release's commit, and the `coffer keys` subcommands to run in turn on its data, each with the keys that it leaves.
 type Archive = (&'static str, &'static [(&'static str, &'static str)]);
 
-const RELEASES: [Archive; 7] = [
+/// The commands for each release since 9a918bd9.
+const ROTATE_AND_ROLL_BACK: &[(&str, &str)] =
+    &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")];
+
+const RELEASES: [Archive; 8] = [
     (
         "16dbd9f",
         &[
@@ -31,26 +36,12 @@ const RELEASES: [Archive; 7] = [
         ],
     ),
     ("df2d590", &[("rotate", "key_3 key_2 key_1"), ("rollback", "key_2 key_3 key_1")]),
-    (
-        "9a918bd9",
-        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
-    ),
-    (
-        "db8ef8e2",
-        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
-    ),
-    (
-        "12a8b946",
-        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
-    ),
-    (
-        "9e0fa4e8",
-        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
-    ),
-    (
-        "23e8d210",
-        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
-    ),
+    ("9a918bd9", ROTATE_AND_ROLL_BACK),
+    ("db8ef8e2", ROTATE_AND_ROLL_BACK),
+    ("12a8b946", ROTATE_AND_ROLL_BACK),
+    ("9e0fa4e8", ROTATE_AND_ROLL_BACK),
+    ("23e8d210", ROTATE_AND_ROLL_BACK),
+    ("ce552992", ROTATE_AND_ROLL_BACK),
 ];
 
 /// The age in seconds up to which a recording's CA is used. It expires after ten years, so an older one is removed and
@@ -194,9 +185,7 @@ fn released_commands_and_flags_still_exist() {
         for (command, help) in &recorded.help {
             let output = release.run(&format!("{command} -h"));
             assert_eq!(output.code, 0, "{command}: {}", output.stderr);
-            let mut released = flags(help);
-            // The upgrade steps have this changed default.
-            released.remove("--trusted-namespaces default *");
+            let released = flags(help);
             let mut current = flags(&output.stdout);
             // A value need not be listed, as long as it is accepted.
             let unlisted = (&released - &current).into_iter().filter(|entry| entry.contains(" possible "));

@@ -195,7 +195,7 @@ fn continue_pair(reversed: bool) {
 fn released() -> Runbook {
     let mut book = Runbook::start();
     let named = std::env::var_os("COFFER_RELEASED").map(PathBuf::from);
-    book.use_version(&named.unwrap_or_else(|| program("coffer-23e8d210")));
+    book.use_version(&named.unwrap_or_else(|| program("coffer-ce552992")));
     for site in [&book.active, &book.standby] {
         site.manifest("delete", "deploy/sync/rbac.yaml");
         for name in ["keys", "sync"] {

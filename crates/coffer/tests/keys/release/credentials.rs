@@ -1,7 +1,7 @@
 //! This version takes over the logins, keys, tokens and leases that `peers/release/credentials.py` recorded.
 //!
 //! The checks are in `peers/release/resume.py`, which shares its servers with the recorder.
-//! The tests whose names begin with `every_` are too slow for CI, so the suite `upgrade` runs them.
+//! The suite `upgrade` also runs the long tests.
 
 use std::process::Command;
 
@@ -14,10 +14,19 @@ use super::unpack;
 /// The sample has each issuer and each state at least once.
 #[test]
 fn a_sample_of_credentials_stays_and_its_rotations_finish() {
-    take_over("23e8d210-credentials-sample");
+    take_over("ce552992-credentials-sample");
+}
+
+#[test]
+fn a_change_in_place_numbered_copies_and_the_lease_of_a_command_continue() {
+    resume("resume_interrupted.py", "ce552992-interrupted");
 }
 
 fn take_over(archive: &str) {
+    resume("resume.py", archive);
+}
+
+fn resume(script: &str, archive: &str) {
     let (directory, IgnoredAny) = unpack(archive);
     let [kubectl, ..] = ["kubectl", "psql", "mariadb"].map(program);
     let peers = kubectl.parent().expect("a directory");
@@ -25,7 +34,7 @@ fn take_over(archive: &str) {
 
     let output = Command::new("python3")
         .arg("-B")
-        .arg(pages::path("peers/release/resume.py"))
+        .arg(pages::path("peers/release").join(script))
         .arg(crate::quiet().get_program())
         .args([peers, directory.path()])
         .env("PATH", path)
@@ -38,6 +47,11 @@ fn take_over(archive: &str) {
 /// CI takes over each issuer and each state of the latest release once.
 mod long {
     use super::*;
+
+    #[test]
+    fn every_sampled_credential_of_0_1_2_stays_too() {
+        take_over("23e8d210-credentials-sample");
+    }
 
     #[test]
     fn every_sampled_credential_of_0_1_1_stays_too() {

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use super::{Release, unpack};
 
 /// The releases that have escrows and exports.
-const COMMITS: [&str; 4] = ["db8ef8e2", "12a8b946", "9e0fa4e8", "23e8d210"];
+const COMMITS: [&str; 5] = ["db8ef8e2", "12a8b946", "9e0fa4e8", "23e8d210", "ce552992"];
 
 #[test]
 fn the_identity_recovers_a_released_store() {
@@ -22,7 +22,7 @@ fn the_identity_recovers_a_released_store() {
 /// The stores of `peers/release/escrow.py` have no report, whose escrow would hide an unreadable Lease.
 #[test]
 fn a_released_lease_or_its_copy_recovers_a_store() {
-    for archive in ["12a8b946-escrow", "9e0fa4e8-escrow", "23e8d210-escrow"] {
+    for archive in ["12a8b946-escrow", "9e0fa4e8-escrow", "23e8d210-escrow", "ce552992-escrow"] {
         for data_directory in ["data", "encrypted-leases"] {
             assert_recovers_directory(&open(archive), data_directory, "--identity=identity");
         }

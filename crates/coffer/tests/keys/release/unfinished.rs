@@ -35,6 +35,11 @@ fn work_with_saved_credentials_continues_too() {
 
 #[test]
 fn the_work_of_the_latest_release_continues() {
+    continue_work("ce552992-unfinished", assert_records_and_copies_continue);
+}
+
+#[test]
+fn the_work_of_0_1_2_continues() {
     continue_work("23e8d210-unfinished", assert_records_and_copies_continue);
 }
 

@@ -11,8 +11,8 @@ use coffer_node::volume::mounter::{Mounter, RealMounter};
 use coffer_node::volume::tmpfs;
 use coffer_node::{NodeConfig, run};
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, Kubectl};
+use coffer_sim::random::SeededRandom;
 use coffer_types::time::{Clock, Sleep, Timestamp};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use tokio_util::sync::CancellationToken;
@@ -65,7 +65,7 @@ async fn start_node(server: &KubeApiserver, root: &Path) -> Running {
         file: Default::default(),
         runtime: None,
         clock: Arc::new(NoTimers(SystemClock::new())),
-        random: Arc::new(SystemRandom::new()),
+        random: SeededRandom::of_test(),
         mounter: Arc::new(RealMounter),
         files: Arc::new(RealFiles),
         metrics: Arc::default(),

@@ -123,9 +123,10 @@ fn a_pass_checks_immutable_secrets_and_a_hanging_check_delays_nothing() {
     in_order(async {
         let world = World::new();
         let metadata = json!({"namespace": "ns", "name": "db", "uid": "u"});
-        world
-            .api
-            .put("secrets", json!({"metadata": metadata, "immutable": true, "data": {"password": "eA=="}}));
+        world.api.put_verbatim(
+            "secrets",
+            json!({"metadata": metadata, "immutable": true, "data": {"password": "eA=="}}),
+        );
         world.secret("slow", &[("password", "one")]);
         world.pod("fixed", with_volume("db"));
         world.pod("web", with_volume("slow"));

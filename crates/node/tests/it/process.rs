@@ -14,16 +14,17 @@ fn a_recreated_immutable_secret_arrives_without_time_passing() {
         let world = World::new();
         let create = |uid: &str, encoded: &str| {
             let metadata = json!({"namespace": "ns", "name": "db", "uid": uid});
-            world
-                .api
-                .put("secrets", json!({"metadata": metadata, "immutable": true, "data": {"K": encoded}}));
+            world.api.put_verbatim(
+                "secrets",
+                json!({"metadata": metadata, "immutable": true, "data": {"K": encoded}}),
+            );
         };
         create("first", "b25l");
 
         let request = Request { env_from: vec![Key::secret("ns", "db")], watch: true, ..Request::default() };
         let clock = Arc::new(world.clock.clone());
         let mut subscription =
-            Subscription::start(world.api.client(), clock, request).await.expect("started");
+            Subscription::start(world.api.client("process"), clock, request).await.expect("started");
         world.settle().await;
 
         world.api.delete_object("secrets", "ns", "db");

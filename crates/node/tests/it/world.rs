@@ -17,7 +17,7 @@ use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub(crate) const NODE: &str = "n1";
 /// A request never gets a response.
@@ -26,6 +26,8 @@ pub(crate) const HANG: Fault = Fault::Hang { applied: false };
 /// A mounter that treats every directory as a tmpfs, and also as a mount point if `mount_point` is set.
 struct AllMemory {
     mount_point: bool,
+    /// Every task of the node keeps the mounter, so this is dropped when the last one has ended.
+    _in_use: DropGuard,
 }
 
 impl Mounter for AllMemory {
@@ -69,6 +71,7 @@ pub(crate) struct World {
 /// A running node.
 pub(crate) struct Node {
     stop: CancellationToken,
+    gone: CancellationToken,
     task: tokio::task::JoinHandle<Result<(), NodeError>>,
     started: Option<tokio::sync::oneshot::Receiver<Place>>,
 }
@@ -80,10 +83,12 @@ impl Node {
         self.task.await.expect("no panic").expect("a clean end");
     }
 
-    /// Aborts the node in the middle of whatever it is doing.
+    /// Aborts the node without a shutdown. Its pods' tasks still finish the step that they are in, so this waits for
+    /// them: a killed process writes nothing beside its successor.
     pub(crate) async fn kill(self) {
         self.task.abort();
         let _ = self.task.await;
+        self.gone.cancelled().await;
     }
 
     /// Waits for the node to end by itself, and returns its result.
@@ -119,6 +124,7 @@ impl World {
         let file = format!("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{lines}");
 
         let stop = CancellationToken::new();
+        let gone = CancellationToken::new();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let config = NodeConfig {
             client: self.client(),
@@ -130,14 +136,17 @@ impl World {
             runtime: None,
             clock: Arc::new(self.clock.clone()),
             random: Arc::new(SeededRandom::new(7)),
-            mounter: Arc::new(AllMemory { mount_point: self.mount_point }),
+            mounter: Arc::new(AllMemory {
+                mount_point: self.mount_point,
+                _in_use: gone.clone().drop_guard(),
+            }),
             files: Arc::new(RealFiles),
             metrics: self.metrics.clone(),
             started: Some(sender),
         };
 
         let task = tokio::spawn(run(config, stop.clone()));
-        Node { stop, task, started: Some(receiver) }
+        Node { stop, gone, task, started: Some(receiver) }
     }
 
     /// A client that gets tokens for any ServiceAccount. A pod's first one expires an hour after the tests' start time,
@@ -235,7 +244,8 @@ impl World {
 
     /// Waits until `condition` holds, without advancing the simulated clock. `what` names it in the failure.
     pub(crate) async fn until(&self, what: &str, mut condition: impl FnMut() -> bool) {
-        for _ in 0..100_000 {
+        // A busy machine makes each turn longer, so their number is no deadline for a slow node.
+        for _ in 0..10_000 {
             if condition() {
                 return;
             }

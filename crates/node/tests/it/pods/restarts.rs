@@ -59,6 +59,7 @@ async fn a_pod_ends_while_secrets_cannot_be_read() {
     node.kill().await;
 
     world.api.fail("/secrets", HANG);
+    world.api.take_requests();
     let node = world.start();
     world.until("the pod is known", || !world.api.requests("/namespaces/ns/secrets?").is_empty()).await;
     world.delete_pod("web");

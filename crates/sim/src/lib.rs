@@ -6,6 +6,7 @@ pub mod disk;
 pub mod encryption_configs;
 pub mod golden;
 pub mod history;
+pub mod idle;
 pub mod marks;
 pub mod mocks;
 pub mod pages;

@@ -12,7 +12,6 @@ use crate::world::{ES, Operator, SECRETS, STORES, generated, ready, seconds, wit
 use coffer_sim::api::{Fault, Interceptor, REJECTION};
 
 const PARENTS: &str = "clusterexternalsecrets";
-/// The message with which the simulated API server rejects a request.
 
 /// A running operator whose role can lose one verb on one resource.
 struct Cluster {

@@ -39,7 +39,7 @@ async fn start_with(
         let applies = method != Method::GET
             && location.plural == plural
             && (plural != ES || body["status"].is_object());
-        if applies && flag.load(Ordering::SeqCst) { fault } else { Fault::None }
+        if applies && flag.load(Ordering::SeqCst) { fault.clone() } else { Fault::None }
     });
     let client = world.api.intercepted_client("operator", interceptor);
     (world.start("operator", |config| config.client = client).await, active)

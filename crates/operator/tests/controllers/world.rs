@@ -12,6 +12,7 @@ use coffer_operator::{OperatorConfig, plan};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::lease::Ended;
 use coffer_sim::clock::SimClock;
+use coffer_sim::idle::idle;
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
@@ -25,8 +26,6 @@ pub(crate) const ES: &str = "externalsecrets";
 pub(crate) const SECRETS: &str = "secrets";
 pub(crate) const STORES: &str = "secretstores";
 pub(crate) const CLUSTER_STORES: &str = "clustersecretstores";
-/// After this many yields without a request or a remote read, every task is taken to be waiting.
-const IDLE_YIELDS: usize = 60;
 
 /// One simulated cluster. Dropping it runs the check of [`Agreement`].
 pub(crate) struct World {
@@ -133,14 +132,7 @@ impl World {
 
     /// Lets the operators run until they are idle, without moving the clock.
     pub(crate) async fn settle(&self) {
-        let mut quiet = 0;
-        let mut last = (self.api.activity(), self.remote.calls());
-        while quiet < IDLE_YIELDS {
-            tokio::task::yield_now().await;
-            let now = (self.api.activity(), self.remote.calls());
-            quiet = if now == last { quiet + 1 } else { 0 };
-            last = now;
-        }
+        idle().await;
     }
 
     /// Advances the clock by `time`. It stops at each timer on the way, until the operators are idle again.

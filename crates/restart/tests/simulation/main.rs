@@ -16,6 +16,7 @@ use std::time::Duration;
 use coffer_restart::automatic::{self, Settings};
 use coffer_restart::{Options, Request, roll};
 use coffer_sim::clock::SimClock;
+use coffer_sim::idle::idle;
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
@@ -151,26 +152,16 @@ impl Run {
         server.note("killed");
     }
 
-    /// Lets the drivers work until they all wait.
-    async fn settle(&self) {
-        let mut requests = usize::MAX;
-        while std::mem::replace(&mut requests, self.server.lock().requests) != requests {
-            for _ in 0..20 {
-                tokio::task::yield_now().await;
-            }
-        }
-    }
-
     /// Advances the simulation by `seconds`, and starts the drivers first if they are not running.
     async fn pass(&mut self, seconds: i64) {
         for _ in 0..seconds / TICK {
             if self.tasks.is_empty() {
                 self.tasks = self.drivers.iter().map(|it| self.start(*it)).collect();
             }
-            self.settle().await;
+            idle().await;
             self.server.lock().tick(TICK);
             self.clock.advance(Duration::from_secs(TICK.unsigned_abs()));
-            self.settle().await;
+            idle().await;
             assert!(self.tasks.iter().all(|it| !it.is_finished()), "a driver has ended");
             if self.server.lock().steps_until_kill == Some(0) {
                 self.kill();

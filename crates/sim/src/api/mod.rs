@@ -108,12 +108,6 @@ impl Server {
         self.state.lock().requests.iter().map(Request::to_string).filter(|line| line.contains(text)).collect()
     }
 
-    /// Returns a value that changes with every request and watch event.
-    pub fn activity(&self) -> (usize, usize) {
-        let state = self.state.lock();
-        (state.requests.len(), state.watched_bytes)
-    }
-
     /// Returns the total size of the change events that were produced for watches.
     pub fn watched_bytes(&self) -> usize {
         self.state.lock().watched_bytes

@@ -36,14 +36,14 @@ impl State {
     fn watch(&mut self, request: &Request, is_streaming_list: bool) -> Response {
         let (sender, receiver) = mpsc::unbounded_channel();
         let selection = Selection::of(request);
-        let since = number(request, "resourceVersion").filter(|since| *since != 0);
+        let since = number::<u64>(request, "resourceVersion").filter(|since| *since != 0);
 
         let deleted = self.deleted.iter().filter(|_| since.is_some());
         let deleted = deleted.map(|(location, object)| ("DELETED", location, object));
         let kind = if since.is_some() { "MODIFIED" } else { "ADDED" };
         let present = self.objects.iter().map(|(location, object)| (kind, location, object));
         for (kind, location, object) in deleted.chain(present) {
-            let is_news = |since| since < version_of(object) && !self.lost.contains(&version_of(object));
+            let is_news = |since: u64| since < version_of(object) && !self.lost.contains(&version_of(object));
             if selection.includes(location, object) && since.is_none_or(is_news) {
                 let _ = sender.send(event(kind, &shown(object, selection.metadata_only)));
             }

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::render::{TemplateSources, render_offline};
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use serde_json::{Value as Json, json};
 
 use super::*;
@@ -43,7 +43,7 @@ fn flags(words: &str) -> Choices {
 }
 
 fn template_engine() -> coffer_template::Engine {
-    coffer_template::Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
+    coffer_template::Engine::new(Arc::new(SystemClock::new()), SeededRandom::of_test())
 }
 
 fn application(values: &[(&str, &str)], workloads: &[Json]) -> Application {

@@ -15,7 +15,6 @@ use coffer_sim::golden::updating;
 use coffer_sim::peers::{block_on, client};
 use kube::Client;
 use kube::client::Body;
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 
 use self::table::DIFFERENCES;

@@ -97,7 +97,8 @@ fn failed(engine: &Engine, message: String) -> Error {
 pub(crate) fn test_engine() -> Engine {
     use std::sync::Arc;
 
-    use coffer_runtime::{clock::SystemClock, random::SystemRandom};
+    use coffer_runtime::clock::SystemClock;
+    use coffer_sim::random::SeededRandom;
 
-    Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()))
+    Engine::new(Arc::new(SystemClock::new()), SeededRandom::of_test())
 }

@@ -9,7 +9,7 @@ use coffer_http::{
 use coffer_providers::contract::{Access, AccessError, Cause, SecretMap, StaticEnvironment};
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
+use coffer_sim::random::SeededRandom;
 use coffer_types::SecretBytes;
 use serde_json::json;
 
@@ -119,7 +119,7 @@ async fn expect(
     let environment = StaticEnvironment { variables: variables.into(), ..StaticEnvironment::default() };
     let config = Config {
         clock: Arc::new(SystemClock::new()),
-        random: Arc::new(SystemRandom::default()),
+        random: SeededRandom::of_test(),
         ambient: Ambient { network: Arc::new(server), environment: Arc::new(environment) },
         ambient_credentials,
         namespace: "ns".to_owned(),

@@ -13,10 +13,10 @@ use coffer_crypto::kms::{Annotations, EncryptedObject, KmsEncrypted, key_id_hash
 use coffer_kms_plugin::{Backend, BackendError, Socket, serve};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::random::SystemRandom;
 use coffer_server::kms::{PluginMetrics, PluginParts, Plugins};
 use coffer_sim::SimClock;
 use coffer_sim::peers::until;
+use coffer_sim::random::SeededRandom;
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -125,11 +125,11 @@ impl Fixture {
         let mut plugins = Plugins::new(PluginParts {
             metrics: PluginMetrics::new(&self.metrics, clock.clone()),
             clock,
-            random: Arc::new(SystemRandom::new()),
+            random: SeededRandom::of_test(),
             allow_v1: self.allow_v1,
         })
         .expect("a thread can be started");
-        let random = Arc::new(SystemRandom::new());
+        let random = SeededRandom::of_test();
         let transformers =
             Transformers::build("test", &config, random, &mut plugins).map_err(|error| error.to_string())?;
         Ok((transformers, Arc::new(plugins)))

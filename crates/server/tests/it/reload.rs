@@ -13,9 +13,9 @@ use coffer_config::encryption::{Reload, Transformers};
 use coffer_kms_plugin::BackendError;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::random::SystemRandom;
 use coffer_server::encryption::{ConfigFile, Encryption, Loader, LoaderParts, OnDisk, Reloader, SETTLE, Vet};
 use coffer_sim::SimClock;
+use coffer_sim::random::SeededRandom;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::{Kv, RangeRequest};
 use coffer_store::{Storage, StorageConfig};
@@ -105,7 +105,7 @@ impl Harness {
             file: "encryption.yaml".to_owned(),
             reload,
             clock: Arc::new(clock.clone()),
-            random: Arc::new(SystemRandom::new()),
+            random: SeededRandom::of_test(),
             metrics: metrics.clone(),
             allow_kms_v1: true,
         });
@@ -462,7 +462,7 @@ async fn test_kms_max_timeout() {
         let mut plugins = Plugins::new(PluginParts {
             metrics: PluginMetrics::new(&Registry::default(), clock.clone()),
             clock,
-            random: Arc::new(SystemRandom::new()),
+            random: SeededRandom::of_test(),
             allow_v1: true,
         })
         .expect("a thread");

@@ -12,7 +12,6 @@ use coffer_auth::ports::{
 };
 use coffer_crypto::Identity;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
 use coffer_server::access::SecurityConfig;
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation, Policy, Route};
 use coffer_server::controllers::{self, Controller, Settings};
@@ -22,6 +21,7 @@ use coffer_server::security::Security;
 use coffer_server::serve::Body;
 use coffer_server::serve::options::Options;
 use coffer_server::service_addresses::Range;
+use coffer_sim::random::SeededRandom;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::Kv;
 use coffer_store::{Storage, StorageConfig, Transformers};
@@ -137,7 +137,7 @@ pub(crate) async fn server_of(
         writing: Default::default(),
         storage,
         clock: clock.clone(),
-        random: Arc::new(SystemRandom::new()),
+        random: SeededRandom::of_test(),
         metrics: Arc::default(),
         service_range: Range::default(),
     })
@@ -244,7 +244,7 @@ pub(crate) async fn secured_over(
     routes: Vec<Route>,
     kubelets: Option<Kubelets>,
 ) -> ApiServer {
-    let random = Arc::new(SystemRandom::new());
+    let random = SeededRandom::of_test();
     let mut files = Files::new();
     pki::complete(&mut files, &Wanted::default(), clock.now()).expect("keys");
     let config = ApiServerConfig {

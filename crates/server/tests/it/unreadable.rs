@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coffer_crypto::{Identity, NamedKey, PrefixList, Provider, Transformer, keyed};
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::random::SystemRandom;
 use coffer_server::api::ApiServer;
+use coffer_sim::random::SeededRandom;
 use coffer_store::Transformers;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::{Kv, Op, RangeRequest, SharedValue, Txn};
@@ -26,7 +26,7 @@ const REMEDY: &str = "give the server the key that it was written under, or dele
 
 /// Encrypts Secrets with `provider` and a key named `key1`, and nothing else.
 fn transformers(provider: Provider) -> Transformers {
-    let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
+    let random: Arc<dyn Random> = SeededRandom::of_test();
     let key = NamedKey { name: "key1".to_owned(), secret: SecretBytes::new(vec![7; 32]) };
     let entry = keyed(provider, &[key], &random).expect("a provider");
     let secrets: Arc<dyn Transformer> =

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;
+use coffer_sim::random::SeededRandom;
 use coffer_trace::{ListedSecret, Listing, Trace};
 use coffer_types::time::Timestamp;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
@@ -101,7 +101,7 @@ impl Running {
             refresh: REFRESH,
             clock: Arc::new(clock.clone()),
         };
-        let console = Console::new(listener, settings, &SystemRandom::new()).expect("a console");
+        let console = Console::new(listener, settings, &*SeededRandom::of_test()).expect("a console");
         let token = console.link("/").replace(&format!("http://{address}/#/?token="), "");
         tokio::spawn(console.serve(CancellationToken::new()));
         Self { cluster, clock, address, token }

@@ -19,7 +19,8 @@ fn the_key_ids_and_their_history_continue_with_the_next_key() {
     let path = |name: &str| release.directory.path().join(name);
     let keys = std::fs::read_to_string(path("kms-keys")).expect("the keys");
     std::fs::write(path("kms-keys"), format!("three: {}=\n{keys}", "A".repeat(43))).expect("written");
-    let mut plugin = release.command("kms-plugin --key-file=kms-keys --listen=unix:///proc/self/cwd/kms.sock");
+    let mut plugin =
+        release.command("kms-plugin --key-file=kms-keys --listen=unix:///proc/self/cwd/kms.sock");
     let _plugin = Process::start("plugin", &mut plugin, release.directory.path());
     until("the plugin", || path("kms.sock").exists().then_some(()));
     let _server = release.start();

@@ -11,7 +11,7 @@ use coffer_runtime::list_watch::{Config, Event, ListWatch, Update};
 use futures::StreamExt as _;
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
-use kube::{Api, Client};
+use kube::Client;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

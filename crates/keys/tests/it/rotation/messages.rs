@@ -9,8 +9,8 @@ use coffer_keys::rotation::layout::KeyId;
 use coffer_keys::rotation::manager::Manager;
 use coffer_runtime::health::Health;
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::random::SystemRandom;
 use coffer_sim::SimClock;
+use coffer_sim::random::SeededRandom;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
@@ -67,7 +67,7 @@ async fn manager_status(fake: &FakeApi) -> Json {
         poll_interval: Duration::from_secs(1),
         role_flip_delay: Duration::from_secs(60),
         clock: Arc::new(clock.clone()),
-        random: Arc::new(SystemRandom::new()),
+        random: SeededRandom::of_test(),
         metrics: Arc::default(),
     };
     first_status(fake, &clock, manager.run(&Health::default(), &CancellationToken::new())).await

@@ -161,7 +161,11 @@ pub(crate) fn snapshot(data: &[u8]) {
 fn read_snapshot(data: &[u8]) {
     let Ok(snapshot) = Snapshot::open(data) else { return };
     let mut bytes = 0;
-    let done = snapshot.records(&mut |record| bytes += record.key.len() + record.value.len(), &mut |_| {});
+    let done = snapshot.records(
+        &mut |record| bytes += record.key.len() + record.value.len(),
+        &mut |_| {},
+        &mut |_| {},
+    );
     // Elements of a page may overlap in a damaged file, but not without end.
     let most = data.len().saturating_mul(data.len());
     assert!(done.is_err() || bytes <= most, "{bytes} bytes of records in {} bytes", data.len());

@@ -25,6 +25,13 @@ ROLE = f"auth/approle/role/coffer-kms-{NODE}"
 KEY = "transit/keys/kubernetes"
 SECRET_ID = Path("/etc/kubernetes/coffer-kms/secret-id")
 TOKEN_END = "\ncoffer_kms_token_end_timestamp_seconds{"
+# What the guide's audit advises for the former plaintext. The write gives each compaction a revision of its own.
+PURGE = """(
+    export ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 ETCDCTL_CACERT=$pki/etcd/ca.crt
+    export ETCDCTL_CERT=$pki/apiserver-etcd-client.crt ETCDCTL_KEY=$pki/apiserver-etcd-client.key
+    etcdctl compact --physical "$(etcdctl put purge "" -w fields | awk '/"Revision"/ {print $3}')"
+    etcdctl defrag --cluster
+)"""
 
 
 def blocks(page: Path, language: str) -> list[str]:
@@ -104,6 +111,7 @@ def follow_guide(configuration: str, is_old: bool) -> None:
     # This stands for `kubectl edit`.
     Path("edited.yaml").write_text(configuration + settings)
     shell("env -u KUBECONFIG kubeadm init phase upload-config kubeadm --config edited.yaml")
+    steps[-1] = steps[-1].replace("coffer audit", f"{PURGE}\ncoffer audit")
     # A reader who has interrupted the last step runs it again.
     shell("\n".join([variables, *steps, *steps[-2:]]))
 

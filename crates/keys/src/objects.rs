@@ -5,6 +5,8 @@ use coffer_types::codec::json;
 use serde_json::Value as Json;
 
 pub(crate) const NAMESPACE: &str = "kube-system";
+/// The start of the name of the empty Secret that shows whether a server encrypts.
+pub(crate) const ENCRYPTION_PROBE: &str = "coffer-encryption-probe-";
 pub(crate) const FIELD_MANAGER: &str = "coffer-keys";
 
 /// Creates an object; a namespaced one in `kube-system`.

@@ -275,6 +275,12 @@ pub trait Kv: Send + Sync + 'static {
     /// Bytes that the store takes on disk.
     async fn size(&self) -> Result<u64, KvError>;
 
+    /// The size in bytes of the free pages in the database of the etcd member that responds. `None` if the engine does
+    /// not report it, or the request fails.
+    async fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether a watch reliably reports, on request, the revision that it has reached. A cache needs that to prove that
     /// it is current. In etcd it works from 3.4.31 in 3.4, and from 3.5.13.
     fn supports_progress(&self) -> bool;

@@ -170,8 +170,9 @@ fn an_audit_notices_the_end_of_a_snapshot() {
         ran.stdout + &ran.stderr
     };
 
-    assert!(!audit(&whole, 0).contains("SHA-256"));
-    assert!(audit(&whole[..whole.len() - 32], 0).contains("none was checked"));
+    // The file's history has a Secret in plaintext, which is a finding.
+    assert!(!audit(&whole, 1).contains("SHA-256"));
+    assert!(audit(&whole[..whole.len() - 32], 1).contains("none was checked"));
     std::fs::write(directory.path().join("identity"), IDENTITY).expect("written");
     let recover = ["keys", "recover", "--snapshot=etcd.db", "--identity=identity", "--dry-run"];
     assert!(run(coffer(directory.path()).args(recover)).stderr.contains("none was checked"));

@@ -1,5 +1,6 @@
 //! `coffer audit` of what kube-apiserver has stored, both in a live etcd and in a snapshot.
 
+use coffer_sim::SeededRandom;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, run};
 use serde_json::{Value, json};
 
@@ -247,4 +248,56 @@ mod long {
         }
         assert!(text.lines().any(|line| line.contains("aesgcm") && line.contains("good")), "{text}");
     }
+}
+
+/// A stored object in JSON whose value repeats `word`, and is up to ten pages long.
+fn long_object(kind: &str, word: &str, random: &SeededRandom) -> String {
+    let value = word.repeat(1 + random.below(40_000) as usize / word.len());
+    let end = if kind == "Secret" { r#","type":"Opaque""# } else { "" };
+    format!(r#"{{"kind":"{kind}","apiVersion":"v1","metadata":{{}},"data":{{"k":"{value}"}}{end}}}"#) + "\n"
+}
+
+/// A Secret is encrypted and compacted, and ConfigMaps then overwrite its free pages from their start.
+#[test]
+fn a_snapshot_is_clean_only_if_no_page_has_a_marked_value() {
+    const MARK: &str = "bWFkZS11cC1tYXJr";
+    const SECRET: &str = "/registry/secrets/default/db";
+    const CIPHERTEXT: &[u8] = b"k8s:enc:aesgcm:v1:one:0123456789abcdef0123456789abcdef";
+    let random = SeededRandom::of_test();
+    let etcd = Etcd::start();
+    let snapshot = etcd.directory().join("snapshot.db").display().to_string();
+    let churn = || {
+        let key = format!("/registry/configmaps/default/c{}", random.below(3));
+        etcd.put(&key, long_object("ConfigMap", "no-secret", &random).as_bytes());
+        let response: Value = serde_json::from_slice(&etcd.ctl(&["get", "-wjson", "none"])).expect("JSON");
+        etcd.ctl(&["compact", "--physical", &response["header"]["revision"].to_string()]);
+    };
+    // Returns whether the audit of a new snapshot passes, and whether that has the mark.
+    let check = || {
+        etcd.ctl(&["snapshot", "save", &snapshot]);
+        let (code, report) = audit(&["--snapshot", &snapshot]);
+        assert!(code <= 1 && findings(&report).is_empty(), "{report:#}");
+        (code == 0, String::from_utf8_lossy(&std::fs::read(&snapshot).expect("saved")).contains(MARK))
+    };
+
+    etcd.put(SECRET, CIPHERTEXT);
+    (0..3).for_each(|_| churn());
+    assert_eq!(check(), (true, false), "the store has never had plaintext");
+
+    etcd.put(SECRET, long_object("Secret", MARK, &random).as_bytes());
+    etcd.put(SECRET, CIPHERTEXT);
+    assert_eq!(check(), (false, true), "the history has plaintext");
+    for step in 0..5 {
+        churn();
+        assert_ne!(check(), (true, true), "the audit of step {step} is clean over a mark");
+    }
+
+    let (code, live) = audit(&["--etcd-servers", etcd.url()]);
+    let residue = &live["residue"];
+    assert!(
+        code == 0 && residue["inFreePages"].is_null() && Some(0) < residue["unreadBytes"].as_u64(),
+        "{live:#}"
+    );
+    etcd.ctl(&["defrag"]);
+    assert_eq!(check(), (true, false), "the store is defragmented");
 }

@@ -159,6 +159,12 @@ fn check(is_coffer: bool) {
     assert!(found[1] >= 6, "{report:#}");
     assert_eq!(visible_objects(&kubectl), before, "users see no change");
     let (code, text) = audit(&etcd, &file);
+    assert!(code == 1 && text.contains("former values remain in plaintext"), "{text}");
+    let (_, commands) = text.split_once("To remove former values: ").expect("a remedy");
+    for command in commands.split(';') {
+        etcd.ctl(&Vec::from_iter(command.split_whitespace().skip(1)));
+    }
+    let (code, text) = audit(&etcd, &file);
     assert_eq!(code, 0, "{text}");
     // A second run has nothing to rewrite.
     let (code, report) = migrate(&server.kubeconfig(), &[]);

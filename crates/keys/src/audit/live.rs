@@ -1,11 +1,13 @@
 //! The audit of a running store, at one revision.
 
 use bytes::Bytes;
+use coffer_store::embedded::Embedded;
 use coffer_store::kv::{Kv, KvError, Revision, WatchMessage, WatchRequest};
 use futures::StreamExt as _;
 
+use super::free_pages::Search;
 use super::misplaced::Suspects;
-use super::report::{Report, Tally};
+use super::report::{Engine, FreePages, Report, Tally};
 use super::verdict::Auditor;
 use crate::pages::Pages;
 
@@ -13,6 +15,9 @@ use crate::pages::Pages;
 ///
 /// A store is read at the revision of its first page. If it compacts that revision meanwhile, the rest is read at a
 /// newer one, so an audit may take as long as it needs. The report has the last such revision of the first store.
+///
+/// The file of an embedded store is then searched for former plaintext, which blocks the thread. etcd gives no access
+/// to its free pages, so the report has only their size.
 ///
 /// `progress` is called after every response, with the number of values that were read and their expected total.
 ///
@@ -66,7 +71,34 @@ pub async fn audit(
             }
         }
     }
-    Ok(tally.finish(revision.unwrap_or(0), auditor.has_keys(), has_history))
+    let report = tally.finish(revision.unwrap_or(0), auditor.has_keys(), has_history);
+
+    if let [only] = stores
+        && let Some(store) = only.embedded()
+    {
+        let search = search_file(store, auditor, &mut || progress(done, done)).await?;
+        return Ok(report.with_free_pages(Engine::Embedded, FreePages::Read(search)));
+    }
+    let sizes = futures::future::join_all(stores.iter().map(|kv| kv.free_bytes())).await;
+    Ok(report.with_free_pages(Engine::Etcd, FreePages::Unread(sizes.into_iter().sum())))
+}
+
+/// Searches the whole file of an embedded store. `heartbeat` is called after each read.
+async fn search_file<'a>(
+    store: &Embedded,
+    auditor: &'a Auditor,
+    heartbeat: &mut (dyn FnMut() + Send),
+) -> Result<Box<Search<'a>>, KvError> {
+    let mut search = Box::new(Search::new(auditor));
+    let read = store.file_content(&mut |bytes| {
+        search.read(bytes);
+        heartbeat();
+    });
+    read.map_err(|error| KvError::Other(format!("cannot read the data file: {error}")))?;
+    if store.has_freed_plaintext().await? {
+        search.add_secret();
+    }
+    Ok(search)
 }
 
 /// The revision of an empty store: no change has it.
@@ -105,8 +137,9 @@ async fn count_old_revisions(
                     for old in events.filter_map(|event| event.previous.as_ref()) {
                         if old.key.starts_with(auditor.root().as_bytes()) {
                             let key = String::from_utf8_lossy(&old.key);
-                            let group = tally.group(&auditor.describe(&key, &old.value));
-                            tally.count_old(group);
+                            let info = auditor.describe(&key, &old.value);
+                            let group = tally.group(&info);
+                            tally.count_old(group, auditor.is_exposed(&info));
                         }
                     }
                     heartbeat();

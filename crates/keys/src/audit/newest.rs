@@ -14,6 +14,8 @@ pub(super) struct Newest {
     pub(super) at: (Revision, i64),
     /// The row of the report that counts the value, by resource, provider and key; `None` if the record is a deletion.
     pub(super) group: Option<GroupId>,
+    /// Whether the value is plaintext that should have been encrypted.
+    pub(super) is_exposed: bool,
     /// The page of the file that contains the record.
     pub(super) page: u64,
     /// The size of the value. It is set only by an audit without keys, which classifies values in its first pass.
@@ -74,7 +76,7 @@ mod tests {
                 .iter()
                 .filter_map(|which| {
                     let (at, group) = records[*which];
-                    let record = Newest { at, group, page: 0, bytes: 0, verdict: None };
+                    let record = Newest { at, group, is_exposed: false, page: 0, bytes: 0, verdict: None };
                     index.note(b"key", record)?.group
                 })
                 .collect();

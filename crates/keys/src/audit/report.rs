@@ -1,10 +1,12 @@
 //! The report of an audit, and the tally from which it is built.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use coffer_crypto::Provider;
 use coffer_store::kv::Revision;
 use serde::{Deserialize, Serialize};
 
+use super::free_pages::Search;
 use super::verdict::{ValueInfo, Verdict};
 use crate::health::Health;
 
@@ -16,13 +18,59 @@ pub struct Report {
     pub revision: Revision,
     /// Whether the audit had a configuration, and tried to decrypt every value with it.
     pub opened: bool,
-    /// Whether nothing was found: every live value is stored as a write would store it now.
+    /// Whether nothing was found: every live value is stored as a write would store it now, and no former value is
+    /// left in plaintext.
     pub clean: bool,
     /// The totals, ordered by resource, provider and key.
     pub copies: Vec<Copies>,
     /// Every live value that has a problem, ordered by etcd key. Readable values under an old key are counted in
     /// [`Copies::remaining`] instead.
     pub findings: Vec<Finding>,
+    /// The plaintext that replaced and deleted values have left behind.
+    #[serde(default)]
+    pub residue: Residue,
+}
+
+/// What a store still has of values that were plaintext, although they should have been encrypted.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Residue {
+    /// What stores the data, which decides how to remove the residue. A server of an earlier release does not say.
+    pub engine: Option<Engine>,
+    /// The number of such values in the history, by resource.
+    pub old_revisions: BTreeMap<String, u64>,
+    /// The resources that have no plaintext among the live values or in the history, but in the file's free pages.
+    /// `None` if those cannot be read, as in a running etcd.
+    pub in_free_pages: Option<BTreeSet<String>>,
+    /// The size of the free pages that cannot be read, if etcd reports it.
+    pub unread_bytes: Option<u64>,
+}
+
+impl Residue {
+    /// Whether no plaintext was found.
+    pub fn is_empty(&self) -> bool {
+        self.old_revisions.is_empty() && self.in_free_pages.as_ref().is_none_or(BTreeSet::is_empty)
+    }
+}
+
+/// The database that has the audited data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Engine {
+    /// etcd, running or as a file.
+    Etcd,
+    /// Coffer's embedded store.
+    Embedded,
+    /// kine's SQLite database.
+    Kine,
+}
+
+/// What an audit has learned about the free pages of its store.
+pub(super) enum FreePages<'a> {
+    /// They were searched.
+    Read(Box<Search<'a>>),
+    /// They cannot be read. This is their size in bytes, if it is known.
+    Unread(Option<u64>),
 }
 
 impl Report {
@@ -40,6 +88,42 @@ impl Report {
         self.copies.sort_by(|a, b| a.resource.cmp(&b.resource));
         self.findings.extend(other.findings);
         self.findings.sort();
+
+        for (resource, count) in other.residue.old_revisions {
+            *self.residue.old_revisions.entry(resource).or_default() += count;
+        }
+        if let Some(resources) = &mut self.residue.in_free_pages {
+            resources.extend(other.residue.in_free_pages.into_iter().flatten());
+        }
+    }
+
+    /// Whether a live value has a problem, or is not under the write key.
+    pub fn has_live_problem(&self) -> bool {
+        !self.findings.is_empty() || self.copies.iter().any(|copies| 0 < copies.old_key)
+    }
+
+    /// Whether the records alone show that the file has plaintext of `resource`.
+    pub(crate) fn has_plaintext(&self, resource: &str) -> bool {
+        let is_live = |copies: &Copies| {
+            copies.resource == resource && copies.provider == Provider::Identity.name() && 0 < copies.live
+        };
+        self.residue.old_revisions.contains_key(resource) || self.copies.iter().any(is_live)
+    }
+
+    /// Completes the report of the records with what is known about the rest of the file.
+    pub(super) fn with_free_pages(mut self, engine: Engine, pages: FreePages<'_>) -> Self {
+        self.residue.engine = Some(engine);
+        match pages {
+            FreePages::Read(search) => {
+                // The search of a whole file also finds the records.
+                let mut resources = search.finish();
+                resources.retain(|resource| !self.has_plaintext(resource));
+                self.residue.in_free_pages = Some(resources);
+            }
+            FreePages::Unread(bytes) => self.residue.unread_bytes = bytes,
+        }
+        self.clean &= self.residue.is_empty();
+        self
     }
 }
 
@@ -150,6 +234,8 @@ pub(super) struct Tally {
     /// The row that counted the previous value. It is tried first, because the values of one resource are adjacent.
     last: GroupId,
     findings: Vec<Finding>,
+    /// The number of replaced or deleted values that should not be plaintext and are, by row.
+    exposed: HashMap<GroupId, u64>,
 }
 
 impl Tally {
@@ -241,8 +327,11 @@ impl Tally {
         });
     }
 
-    /// Counts a value that has been replaced or deleted.
-    pub(super) fn count_old(&mut self, group: GroupId) {
+    /// Counts a value that has been replaced or deleted. `is_exposed` says that it should not be plaintext, and is.
+    pub(super) fn count_old(&mut self, group: GroupId, is_exposed: bool) {
+        if is_exposed {
+            *self.exposed.entry(group).or_default() += 1;
+        }
         if let Some(copies) = self.groups.get_mut(group as usize) {
             *copies.old_revisions.get_or_insert_default() += 1;
         }
@@ -258,7 +347,12 @@ impl Tally {
 
     /// Builds the report. `opened` says whether the audit had keys, and `history` whether it saw old revisions.
     pub(super) fn finish(self, revision: Revision, opened: bool, history: bool) -> Report {
-        let Self { mut groups, mut findings, .. } = self;
+        let Self { mut groups, mut findings, exposed, .. } = self;
+        let by_resource =
+            |(group, count): (GroupId, u64)| Some((groups.get(group as usize)?.resource.clone(), count));
+        let old_revisions = exposed.into_iter().filter_map(by_resource).collect();
+        let residue = Residue { old_revisions, ..Residue::default() };
+
         for copies in &mut groups {
             copies.old_revisions = history.then(|| copies.old_revisions.unwrap_or(0));
         }
@@ -268,7 +362,7 @@ impl Tally {
         findings.iter_mut().for_each(Finding::redact_token);
         findings.sort();
 
-        let clean = findings.is_empty() && groups.iter().all(|copies| copies.old_key == 0);
-        Report { revision, opened, clean, copies: groups, findings }
+        let report = Report { revision, opened, clean: false, copies: groups, findings, residue };
+        Report { clean: !report.has_live_problem() && report.residue.is_empty(), ..report }
     }
 }

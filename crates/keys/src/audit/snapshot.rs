@@ -6,10 +6,12 @@ use std::borrow::Cow;
 
 use coffer_store::kv::Revision;
 use coffer_store::snapshot::{ReadAt, Record, Snapshot, SnapshotError};
+use coffer_store::stored_resource::StoredResource;
 
+use super::free_pages::Search;
 use super::misplaced::Suspects;
 use super::newest::{Index, Newest};
-use super::report::{Report, Tally};
+use super::report::{Engine, FreePages, Report, Tally};
 use super::verdict::{Auditor, Verdict};
 
 /// Whether the hash at the end of a snapshot is checked.
@@ -60,13 +62,27 @@ pub(crate) trait History {
     /// The store had at least this revision, even if no record has.
     fn min_revision(&self) -> Revision;
 
-    /// Visits at least the records on `pages`, or all. `progress` gets the position and the file's length.
+    fn engine(&self) -> Engine;
+
+    /// Visits all records, and gives `search` at least the parts of the file that have none. `progress` gets the
+    /// position and the file's length.
     fn scan(
         &self,
-        pages: Option<Vec<u64>>,
+        visit: &mut dyn FnMut(Record<'_>),
+        search: &mut Search<'_>,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), SnapshotError>;
+
+    /// Visits at least the records on `pages`.
+    fn scan_pages(
+        &self,
+        pages: Vec<u64>,
         visit: &mut dyn FnMut(Record<'_>),
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), SnapshotError>;
+
+    /// Whether the file has the middle of a plaintext Secret, which a [`Search`] cannot recognise.
+    fn has_middle_of_secret(&self, auditor: &Auditor) -> Result<bool, SnapshotError>;
 }
 
 impl<R: ReadAt> History for Snapshot<R> {
@@ -74,27 +90,57 @@ impl<R: ReadAt> History for Snapshot<R> {
         self.compacted()
     }
 
+    fn engine(&self) -> Engine {
+        Engine::Etcd
+    }
+
     fn scan(
         &self,
-        pages: Option<Vec<u64>>,
+        visit: &mut dyn FnMut(Record<'_>),
+        search: &mut Search<'_>,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), SnapshotError> {
+        self.records(visit, &mut |bytes| search.read(bytes), &mut |read| progress(read, self.len()))
+    }
+
+    fn scan_pages(
+        &self,
+        pages: Vec<u64>,
         visit: &mut dyn FnMut(Record<'_>),
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), SnapshotError> {
-        let progress = &mut |read| progress(read, self.len());
-        match pages {
-            None => self.records(visit, progress),
-            Some(pages) => self.records_on(pages, visit, progress),
-        }
+        self.records_on(pages, visit, &mut |read| progress(read, self.len()))
+    }
+
+    fn has_middle_of_secret(&self, _: &Auditor) -> Result<bool, SnapshotError> {
+        // bbolt overwrites the end of a freed value last.
+        Ok(false)
     }
 }
 
-/// Audits a backup: classifies the newest value of each etcd key, and counts the replaced ones. Each record is also
-/// passed to `observe` once.
+/// Audits a backup: its records, and its free pages. Each record is also passed to `observe` once.
 ///
-/// A record is one revision of one etcd key. `progress` gets the amount that was read and the total of all passes.
+/// `progress` gets the amount that was read and the total of all passes.
 pub(crate) fn read(
     snapshot: &dyn History,
     auditor: &Auditor,
+    progress: &mut dyn FnMut(u64, u64),
+    observe: &mut dyn FnMut(&Record<'_>),
+) -> Result<Report, SnapshotError> {
+    let mut search = Box::new(Search::new(auditor));
+    let report = read_records(snapshot, auditor, &mut search, progress, observe)?;
+    let is_known = search.has_secret() || report.has_plaintext(StoredResource::SECRETS.resource);
+    if !is_known && snapshot.has_middle_of_secret(auditor)? {
+        search.add_secret();
+    }
+    Ok(report.with_free_pages(snapshot.engine(), FreePages::Read(search)))
+}
+
+/// Classifies the newest value of each etcd key, and counts the replaced ones. A record is one revision of one etcd key.
+fn read_records(
+    snapshot: &dyn History,
+    auditor: &Auditor,
+    search: &mut Search<'_>,
     progress: &mut dyn FnMut(u64, u64),
     observe: &mut dyn FnMut(&Record<'_>),
 ) -> Result<Report, SnapshotError> {
@@ -106,17 +152,17 @@ pub(crate) fn read(
 
     // The first pass finds the newest record of each key. Without keys, it also classifies the values.
     snapshot.scan(
-        None,
         &mut |record| {
             observe(&record);
             revision = revision.max(record.revision);
             let Some(key) = key_text(auditor, record.key) else { return };
             let newest = index_entry(auditor, &mut tally, &key, &record);
             // `note` returns the older of two records of one key. A group is one row of the report's totals.
-            if let Some(Newest { group: Some(group), .. }) = index.note(record.key, newest) {
-                tally.count_old(group);
+            if let Some(Newest { group: Some(group), is_exposed, .. }) = index.note(record.key, newest) {
+                tally.count_old(group, is_exposed);
             }
         },
+        search,
         &mut |read, length| progress(read, passes * length),
     )?;
 
@@ -133,8 +179,8 @@ pub(crate) fn read(
 
     // The second pass decrypts the newest records.
     let mut suspects = Suspects::default();
-    snapshot.scan(
-        Some(index.pages().collect()),
+    snapshot.scan_pages(
+        index.pages().collect(),
         &mut |record| {
             let Some(group) = index.live(record.key, (record.revision, record.sub)) else { return };
             let Some(key) = key_text(auditor, record.key) else { return };
@@ -159,13 +205,14 @@ pub(crate) fn read(
 /// Describes a record for the index. An auditor without keys also classifies the value, as it has no second pass.
 fn index_entry(auditor: &Auditor, tally: &mut Tally, key: &str, record: &Record<'_>) -> Newest {
     let at = (record.revision, record.sub);
-    let mut entry = Newest { at, group: None, page: record.page, bytes: 0, verdict: None };
+    let mut entry = Newest { at, group: None, is_exposed: false, page: record.page, bytes: 0, verdict: None };
     if record.deleted {
         return entry;
     }
 
     let info = auditor.describe(key, record.value);
     entry.group = Some(tally.group(&info));
+    entry.is_exposed = auditor.is_exposed(&info);
     if !auditor.has_keys() {
         entry.bytes = u32::try_from(record.value.len()).unwrap_or(u32::MAX);
         entry.verdict = match auditor.classify(&info, key, record.value) {

@@ -4,9 +4,18 @@ use coffer_config::encryption::Transformers;
 use coffer_crypto::{Provider, StoredUnder, TransformError};
 use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::stored_resource::{StoredResource, stored_resource};
+use coffer_types::Value;
 
 use crate::inspect::{decode_object, envelope, identify, stored_under};
+use crate::objects::{ENCRYPTION_PROBE, NAMESPACE};
 use crate::place::misplaced_object;
+
+/// The ConfigMaps that the control plane publishes by itself, before any rule can encrypt them.
+const PUBLIC_CONFIG_MAPS: [&str; 3] = [
+    "kube-root-ca.crt",
+    "extension-apiserver-authentication",
+    "kube-apiserver-legacy-service-account-token-tracking",
+];
 
 /// The result of auditing one stored value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,8 +87,39 @@ impl Auditor {
     }
 
     /// Whether the auditor has a configuration, and therefore decrypts values.
-    pub(super) fn has_keys(&self) -> bool {
+    pub(crate) fn has_keys(&self) -> bool {
         !self.configs.is_empty()
+    }
+
+    /// Whether a former plaintext value of the object `NAMESPACE/NAME` is a finding: it is a Secret, or a rule encrypts
+    /// its resource. The exceptions are the objects that are known to hold nothing secret.
+    pub(super) fn is_confidential(&self, resource: StoredResource<'_>, name: &str) -> bool {
+        let (namespace, name) = name.split_once('/').unwrap_or(("", name));
+        if resource == StoredResource::SECRETS {
+            return !(namespace == NAMESPACE && name.starts_with(ENCRYPTION_PROBE));
+        }
+
+        // In kine's free pages, the end of a name cannot be told from the number after it.
+        let is_public = resource.is("configmaps") && PUBLIC_CONFIG_MAPS.iter().any(|it| name.starts_with(it));
+        let encrypts = |config: &Transformers| {
+            !config.transformer_for(resource.group, resource.resource).writes_under().is_empty()
+        };
+        !is_public && resource.has_api() && self.config(resource).is_some_and(encrypts)
+    }
+
+    /// Whether a value is plaintext that must not stay in the store once it is replaced or deleted.
+    pub(super) fn is_exposed(&self, info: &ValueInfo<'_>) -> bool {
+        info.under.as_ref().is_some_and(|under| under.provider == Provider::Identity)
+            && info.resource.is_some_and(|resource| self.is_confidential(resource, info.name))
+    }
+
+    /// Decrypts and decodes a stored value, if `key` is that of a Secret and the auditor has its encryption key.
+    pub(crate) fn secret(&self, key: &[u8], stored: &[u8]) -> Option<Value> {
+        let (resource, _) = stored_resource(&self.root, str::from_utf8(key).ok()?)?;
+        let config = self.config(resource).filter(|_| resource == StoredResource::SECRETS)?;
+        let plain =
+            config.transformer_for(resource.group, resource.resource).from_storage(stored, key).ok()?;
+        decode_object(plain.bytes.expose())
     }
 
     /// Describes a value without decrypting it.

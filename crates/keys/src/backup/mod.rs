@@ -10,15 +10,18 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use coffer_crypto::ENCRYPTED_PREFIX;
 use coffer_store::embedded::{OpenError, SnapshotFile, StoreFile};
 use coffer_store::kv::Revision;
 use coffer_store::snapshot::{Record, Snapshot, SnapshotError};
-use coffer_types::SecretBytes;
+use coffer_types::{SecretBytes, Value};
 
 use self::kine::Kine;
 use self::unpack::{Database, Format, Member};
+use crate::audit::free_pages::Search;
+use crate::audit::samples::Samples;
 use crate::audit::snapshot::{self, HashCheck, History};
-use crate::audit::{Auditor, Report};
+use crate::audit::{Auditor, Engine, Report};
 
 /// The most that is read from a pipe, or unpacked at each level of an archive: twice etcd's largest
 /// recommended database. Plain files have no limit.
@@ -193,7 +196,7 @@ impl Backup {
 impl Source {
     fn visit(&self, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), SnapshotError> {
         match self {
-            Self::Etcd(file) => file.records(visit, &mut |_| {}),
+            Self::Etcd(file) => file.records(visit, &mut |_| {}, &mut |_| {}),
             Self::Coffer(file) => Ok(file.records(visit)?),
             Self::Store(file) => Ok(file.records(visit)?),
             Self::Kine(database) => Ok(database.records(visit)?),
@@ -211,12 +214,67 @@ impl History for Source {
         }
     }
 
+    fn engine(&self) -> Engine {
+        match self {
+            Self::Etcd(_) => Engine::Etcd,
+            Self::Coffer(_) | Self::Store(_) => Engine::Embedded,
+            Self::Kine(_) => Engine::Kine,
+        }
+    }
+
     fn scan(
         &self,
-        _: Option<Vec<u64>>,
+        visit: &mut dyn FnMut(Record<'_>),
+        search: &mut Search<'_>,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), SnapshotError> {
+        match self {
+            Self::Etcd(file) => return file.scan(visit, search, progress),
+            // This format has only live records.
+            Self::Coffer(_) => {}
+            Self::Store(file) => file.file_content(&mut |bytes| search.read(bytes))?,
+            Self::Kine(database) => database.file_content(&mut |bytes| search.read(bytes))?,
+        }
+        self.visit(visit)
+    }
+
+    fn scan_pages(
+        &self,
+        _: Vec<u64>,
         visit: &mut dyn FnMut(Record<'_>),
         _: &mut dyn FnMut(u64, u64),
     ) -> Result<(), SnapshotError> {
         self.visit(visit)
     }
+
+    fn has_middle_of_secret(&self, auditor: &Auditor) -> Result<bool, SnapshotError> {
+        match self {
+            Self::Store(file) => Ok(file.has_freed_plaintext()?),
+            Self::Kine(database) if auditor.has_keys() => Ok(has_sample_of_secret(database, auditor)?),
+            Self::Etcd(_) | Self::Coffer(_) | Self::Kine(_) => Ok(false),
+        }
+    }
+}
+
+/// Whether a sample of kine's files is part of an encrypted Secret, and of no object in plaintext.
+fn has_sample_of_secret(database: &Kine, auditor: &Auditor) -> io::Result<bool> {
+    let mut samples = database.samples()?;
+    database.records(&mut |record| {
+        let secret = Samples::applies_to(record.value).then(|| auditor.secret(record.key, record.value));
+        let secret = secret.flatten();
+        let data = secret.iter().filter_map(|secret| secret.get("data")?.as_object()).flatten();
+        for (_, value) in data {
+            if let Value::Bytes(bytes) = value {
+                samples.compare(bytes.expose());
+            }
+        }
+    })?;
+    if samples.has_match() {
+        database.records(&mut |record| {
+            if !record.value.starts_with(ENCRYPTED_PREFIX) {
+                samples.explain(record.value);
+            }
+        })?;
+    }
+    Ok(samples.has_match())
 }

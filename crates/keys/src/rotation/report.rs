@@ -146,6 +146,8 @@ impl Verdict {
         let is_readable = |finding: &audit::Finding| finding.problem == audit::Problem::Plaintext;
         (self.health, self.activity) == (Health::Healthy, Activity::Rotating)
             && !audit.clean
+            // No rotation removes former values.
+            && (audit.has_live_problem() || audit.residue.is_empty())
             && audit.findings.iter().all(is_readable)
     }
 }

@@ -13,7 +13,7 @@ use coffer_types::time::Timestamp;
 use crate::plugin::Plugin;
 
 /// Builds a configuration from rules, each of which is its resources and its providers in YAML's flow style.
-fn transformers(rules: &[(&str, &str)]) -> Transformers {
+pub(crate) fn transformers(rules: &[(&str, &str)]) -> Transformers {
     with_plugin(rules, &Plugin::default())
 }
 
@@ -29,13 +29,13 @@ fn with_plugin(rules: &[(&str, &str)], plugin: &Plugin) -> Transformers {
 }
 
 /// A provider in YAML, with one key that repeats `byte`.
-fn provider(kind: &str, name: &str, byte: u8) -> String {
+pub(crate) fn provider(kind: &str, name: &str, byte: u8) -> String {
     use base64::Engine;
     let secret = base64::engine::general_purpose::STANDARD.encode([byte; 32]);
     format!("{{{kind}: {{keys: [{{name: {name}, secret: \"{secret}\"}}]}}}}")
 }
 
-const IDENTITY: &str = "{identity: {}}";
+pub(crate) const IDENTITY: &str = "{identity: {}}";
 
 /// A Secret as the API server stores it.
 fn secret(namespace: &str, name: &str) -> Vec<u8> {
@@ -332,6 +332,8 @@ async fn an_audit_outlives_the_revision_it_began_with() {
     assert_eq!((report.findings.len(), report.revision), (599, 603));
     let names: BTreeSet<&str> = report.findings.iter().map(|found| found.name.as_str()).collect();
     assert_eq!((names.len(), names.contains("ns/s000"), names.contains("ns/s599")), (599, true, false));
+    // The search of the store's file repeats the last counts.
+    seen.dedup();
     assert_eq!(seen, [(500, 600), (599, 599)]);
 }
 
@@ -371,9 +373,33 @@ async fn old_revisions_of_a_running_store_are_counted_until_they_are_compacted()
 
     let old = async || Vec::from_iter(world.audit(None).await.copies.iter().map(|group| group.old_revisions));
     assert_eq!(old().await, [Some(0), Some(3)]);
+    let report = world.audit(None).await;
+    assert!(!report.clean && report.residue.old_revisions["secrets"] == 3, "{report:?}");
     let last = world.audit(None).await.revision;
     world.store.compact(last - 2).await.expect("compacted");
     assert_eq!(old().await, [Some(0), Some(1)]);
     world.store.compact(last).await.expect("compacted");
     assert_eq!(old().await, [Some(0)]);
+}
+
+#[tokio::test]
+async fn former_plaintext_is_a_finding_if_a_rule_encrypts_its_resource_and_it_is_not_public() {
+    let gcm = provider("aesgcm", "one", 1);
+    for (path, rule, is_finding) in [
+        ("configmaps/ns/settings", "secrets, configmaps", true),
+        ("configmaps/ns/settings", "secrets", false),
+        ("configmaps/ns/kube-root-ca.crt", "secrets, configmaps", false),
+        ("secrets/ns/db", "configmaps", true),
+        ("secrets/kube-system/coffer-encryption-probe-abcde", "secrets", false),
+    ] {
+        let world = World::new().await;
+        let key = format!("/registry/{path}");
+        let kind = if path.starts_with("secrets") { "Secret" } else { "ConfigMap" };
+        world.put(&key, object(kind, "ns", path.rsplit('/').next().expect("a name"))).await;
+        let delete = Op::Delete { key: key.into() };
+        world.store.txn(Txn { success: vec![delete], ..Txn::default() }).await.expect("deleted");
+
+        let report = world.audit(Some(transformers(&[(rule, &gcm)]))).await;
+        assert_eq!(report.clean, !is_finding, "{path} under {rule}: {report:?}");
+    }
 }

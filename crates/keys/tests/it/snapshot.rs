@@ -51,6 +51,6 @@ fn without_keys_the_file_is_read_once() {
     for report in [without_keys, with_keys] {
         let copies = &report.copies[0];
         assert_eq!((copies.resource.as_str(), copies.live, copies.old_revisions), ("secrets", 0, Some(2)));
-        assert!(report.clean && report.revision == 4, "{report:?}");
+        assert!(!report.clean && report.revision == 4, "{report:?}");
     }
 }

@@ -51,6 +51,10 @@ impl Journal {
         self.disk.len()
     }
 
+    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.disk.read(offset, out)
+    }
+
     /// Restores the database's first page as it was last synced, so that no write since that sync can take effect.
     pub(crate) fn roll_back(&self) -> io::Result<()> {
         let mut head = self.head.lock();

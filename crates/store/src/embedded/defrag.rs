@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::index::RowKey;
 use super::open::{create, open_error};
 use super::read::Fault;
-use super::rows::{LEASES, META, ROWS};
+use super::rows::{LEASES, META, META_FREED_PLAINTEXT, ROWS};
 use super::writer::Writer;
 use super::{Command, Embedded};
 use crate::kv::{Kv, KvError, Revision};
@@ -100,7 +100,9 @@ fn copy(old: ReadTransaction, new: &mut Database, dead: &HashSet<RowKey>) -> Res
         let mut meta = write.open_table(META)?;
         for entry in old.open_table(META)?.iter()? {
             let (name, number) = entry?;
-            meta.insert(name.value(), number.value())?;
+            if name.value() != META_FREED_PLAINTEXT {
+                meta.insert(name.value(), number.value())?;
+            }
         }
     }
 

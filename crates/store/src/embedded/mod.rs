@@ -17,6 +17,7 @@ mod defrag;
 mod directory;
 mod disk;
 mod error;
+mod free_pages;
 mod index;
 mod lease;
 mod offline;

@@ -4,11 +4,14 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
 
 use redb::{Database, ReadableDatabase, ReadableTable};
 
+use super::backend::Journal;
 use super::directory::{DATA_FILE, Lock, check_acknowledged};
 use super::error::OpenError;
+use super::free_pages;
 use super::open::{Loaded, corrupt, journal, open_verified};
 use super::rows::{ROWS, record};
 use super::snapshot::Export;
@@ -23,6 +26,7 @@ pub(super) const CACHE_BYTES: usize = 16 << 20;
 pub struct StoreFile {
     database: Database,
     loaded: Loaded,
+    file: Arc<Journal>,
     _lock: Option<Lock>,
 }
 
@@ -45,10 +49,11 @@ impl StoreFile {
     /// # Errors
     /// When the file is unreadable or damaged.
     pub fn from_file(file: File, path: &Path) -> Result<Self, OpenError> {
-        let overlay = journal(file, path)?.overlay().map_err(|source| OpenError::io(path, source))?;
+        let file = journal(file, path)?;
+        let overlay = file.overlay().map_err(|source| OpenError::io(path, source))?;
         let (database, loaded) = catch_unwind(AssertUnwindSafe(|| open_verified(overlay, CACHE_BYTES, path)))
             .unwrap_or_else(|_| Err(corrupt(path, "its structure is damaged")))?;
-        Ok(Self { database, loaded, _lock: None })
+        Ok(Self { database, loaded, file, _lock: None })
     }
 
     /// The revision of the last write.
@@ -69,6 +74,23 @@ impl StoreFile {
             Ok(())
         };
         read().map_err(io::Error::other)
+    }
+
+    /// Passes all bytes of the file to `visit`, in order.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn file_content(&self, visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        free_pages::file_content(&self.file, visit)
+    }
+
+    /// Whether a compaction has removed an unencrypted Secret of several pages since the last defragmentation.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn has_freed_plaintext(&self) -> io::Result<bool> {
+        let read = self.database.begin_read().map_err(io::Error::other)?;
+        free_pages::has_freed_plaintext(&read).map_err(io::Error::other)
     }
 
     /// Writes a snapshot that [`super::SnapshotFile`] reads.

@@ -30,6 +30,9 @@ pub(crate) const META_REVISION: &str = "revision";
 pub(crate) const META_COMPACTED: &str = "compacted";
 /// The name of the metadata entry that holds the ID of the most recently granted lease.
 pub(crate) const META_LEASE: &str = "lease";
+/// The name of the metadata entry that exists once the row of a long, unencrypted Secret has been removed from this
+/// file. See [`super::free_pages`].
+pub(crate) const META_FREED_PLAINTEXT: &str = "freed-plaintext";
 
 /// The version of the data file's format that this program writes, and the newest that it reads.
 pub(crate) const FORMAT: i64 = 1;

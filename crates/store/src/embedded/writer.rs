@@ -8,11 +8,15 @@ use bytes::Bytes;
 use redb::{Durability, Table, WriteTransaction};
 use tokio::sync::mpsc;
 
+use super::free_pages::is_long_plaintext;
 use super::index::{Entry, RowKey};
 use super::lease::Lease;
 use super::read::{Fault, fill, resolve};
 use super::reserve::{NO_SPACE, Reserve, may_grow_store};
-use super::rows::{LEASES, META, META_COMMIT, META_COMPACTED, META_LEASE, META_REVISION, ROWS, encode, load};
+use super::rows::{
+    LEASES, META, META_COMMIT, META_COMPACTED, META_FREED_PLAINTEXT, META_LEASE, META_REVISION, ROWS, encode,
+    load, record,
+};
 use super::watch::Change;
 use super::{Command, Reply, Shared};
 use crate::kv::{KeyValue, KvError, KvEvent, LeaseId, Op, OpResponse, Revision, Txn, TxnResponse};
@@ -329,8 +333,11 @@ impl Writer {
                 self.run_one(&write, &mut rows, command, batch)?;
             }
 
+            let mut frees_plaintext = false;
             for row in self.dead.iter().take(SWEEP_ROWS) {
-                rows.remove(row)?;
+                if let Some(removed) = rows.remove(row)? {
+                    frees_plaintext |= record(*row, removed.value()).is_ok_and(|it| is_long_plaintext(&it));
+                }
                 batch.swept += 1;
             }
 
@@ -341,6 +348,9 @@ impl Writer {
                 meta.insert(META_LEASE, self.last_lease)?;
                 if let Some(revision) = batch.compacted {
                     meta.insert(META_COMPACTED, revision)?;
+                }
+                if frees_plaintext {
+                    meta.insert(META_FREED_PLAINTEXT, 1)?;
                 }
             }
         }

@@ -213,6 +213,15 @@ impl EtcdKv {
         }
     }
 
+    /// Requests the status of one member.
+    async fn status(&self) -> Result<wire::StatusResponse, KvError> {
+        let call = |endpoint: Arc<Endpoint>| async move {
+            let path = "/etcdserverpb.Maintenance/Status";
+            endpoint.unary::<_, wire::StatusResponse>(path, wire::StatusRequest {}).await
+        };
+        Ok(self.call(Retry::Safe, call).await?.0)
+    }
+
     /// Checks that one server responds, and records whether its version reports the progress of watches reliably.
     async fn check_version(&self, endpoint: &Endpoint) -> Result<(), KvError> {
         let call = endpoint
@@ -426,12 +435,13 @@ impl Kv for EtcdKv {
     }
 
     async fn size(&self) -> Result<u64, KvError> {
-        let call = |endpoint: Arc<Endpoint>| async move {
-            let path = "/etcdserverpb.Maintenance/Status";
-            endpoint.unary::<_, wire::StatusResponse>(path, wire::StatusRequest {}).await
-        };
-        let (status, _) = self.call(Retry::Safe, call).await?;
-        Ok(u64::try_from(status.db_size).unwrap_or(0))
+        Ok(u64::try_from(self.status().await?.db_size).unwrap_or(0))
+    }
+
+    async fn free_bytes(&self) -> Option<u64> {
+        // A server that does not report the size in use leaves it at zero.
+        let status = self.status().await.ok().filter(|status| 0 < status.db_size_in_use)?;
+        u64::try_from(status.db_size.saturating_sub(status.db_size_in_use)).ok()
     }
 
     fn supports_progress(&self) -> bool {

@@ -313,6 +313,8 @@ pub(crate) struct StatusResponse {
     pub(crate) version: String,
     #[prost(int64, tag = "3")]
     pub(crate) db_size: i64,
+    #[prost(int64, tag = "9")]
+    pub(crate) db_size_in_use: i64,
 }
 
 impl From<&kv::RangeRequest> for RangeRequest {

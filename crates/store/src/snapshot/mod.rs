@@ -4,6 +4,9 @@
 //! pages that hold records, through the small part of the tree that points to them. It then makes one
 //! sequential pass over the file with a few MiB of memory, so records are not sorted by key or revision. It
 //! never writes.
+//!
+//! bbolt does not erase a page that it frees, so the pass also yields the pages without records. A page that is in
+//! use has no earlier content, because bbolt writes every page whole, from a zeroed buffer.
 
 mod pages;
 mod record;
@@ -175,8 +178,8 @@ impl<R: ReadAt> Snapshot<R> {
         has_hash(self.length)
     }
 
-    /// Calls `visit` with every record, in one pass in the file's order. `progress` receives the number of
-    /// bytes read so far.
+    /// Calls `visit` with every record, in one pass in the file's order. `other_pages` receives the content of all
+    /// pages without records, among them the free ones, and `progress` the number of bytes read so far.
     ///
     /// # Errors
     /// When the file cannot be read or a record is damaged. Only [`Self::check_hash`] verifies that the file
@@ -184,18 +187,29 @@ impl<R: ReadAt> Snapshot<R> {
     pub fn records(
         &self,
         visit: &mut dyn FnMut(Record<'_>),
+        other_pages: &mut dyn FnMut(&[u8]),
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), SnapshotError> {
         self.visit_inline(visit)?;
         let page_size = self.meta.page_size as u64;
         let mut overflow_buffer = Vec::new();
+        // Where the last page with records ends, from the start of the chunk. Its overflow can reach into later chunks.
+        let mut records_end = 0;
 
         self.for_each_chunk(|offset, chunk| {
             for (id, start) in (offset / page_size..).zip((0..chunk.len()).step_by(self.meta.page_size)) {
                 if self.history.contains(id) {
-                    self.visit_page(id, &chunk[start..], &mut overflow_buffer, visit)?;
+                    if records_end < start {
+                        other_pages(&chunk[records_end..start]);
+                    }
+                    records_end =
+                        start + self.visit_page(id, &chunk[start..], &mut overflow_buffer, visit)?;
                 }
             }
+            if records_end < chunk.len() {
+                other_pages(&chunk[records_end..]);
+            }
+            records_end = records_end.saturating_sub(chunk.len());
             progress(offset + chunk.len() as u64);
             Ok(())
         })
@@ -294,15 +308,15 @@ impl<R: ReadAt> Snapshot<R> {
         }
     }
 
-    /// Visits the records of the page at the start of `bytes`. A page that extends beyond `bytes` is read
-    /// into `overflow_buffer`.
+    /// Visits the records of the page at the start of `bytes`, and returns its length with its overflow pages. A page
+    /// that extends beyond `bytes` is read into `overflow_buffer`.
     fn visit_page(
         &self,
         id: PageId,
         bytes: &[u8],
         overflow_buffer: &mut Vec<u8>,
         visit: &mut dyn FnMut(Record<'_>),
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<usize, SnapshotError> {
         let run = tree::run_length(&self.meta, id, bytes)?;
         let page = match bytes.get(..run) {
             Some(page) => page,
@@ -312,7 +326,7 @@ impl<R: ReadAt> Snapshot<R> {
                 overflow_buffer
             }
         };
-        visit_leaf(Page::new(page, id), id, visit)
+        visit_leaf(Page::new(page, id), id, visit).map(|()| run)
     }
 }
 

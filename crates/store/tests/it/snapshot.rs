@@ -18,7 +18,7 @@ fn records(file: &[u8], hashed: bool) -> Result<Vec<String>, SnapshotError> {
         let value = text(record.value);
         found.push(format!("{}.{} {} {key} {value}", record.revision, record.sub, record.deleted));
     };
-    snapshot.records(&mut visit, &mut |_| {})?;
+    snapshot.records(&mut visit, &mut |_| {}, &mut |_| {})?;
     if hashed {
         snapshot.check_hash()?;
     }

@@ -93,12 +93,12 @@ fn read(file: &Path) -> Result<(History, Revision), SnapshotError> {
             line(record.deleted, record.create_revision, record.version, record.lease, record.value);
         assert_eq!(found.insert((record.revision, key), description), None, "a record came twice");
     };
-    snapshot.records(&mut visit, &mut |_| {})?;
+    snapshot.records(&mut visit, &mut |_| {}, &mut |_| {})?;
     snapshot.check_hash()?;
 
     // Every third page that holds records.
     let mut pages = BTreeMap::<u64, usize>::new();
-    snapshot.records(&mut |record| *pages.entry(record.page).or_default() += 1, &mut |_| {})?;
+    snapshot.records(&mut |record| *pages.entry(record.page).or_default() += 1, &mut |_| {}, &mut |_| {})?;
     let some: BTreeMap<u64, usize> = pages.into_iter().step_by(3).collect();
     let mut again = BTreeMap::<u64, usize>::new();
     // The pages may come in any order, repeat, and include some that hold no records.
@@ -170,7 +170,7 @@ async fn a_damaged_snapshot_is_an_error() {
     let path = directory.path().join("whole.db");
     etcd.ctl(&["snapshot", "save", path.to_str().expect("text")]);
     let mut file = std::fs::read(&path).expect("a file");
-    let read = |bytes: &[u8]| Snapshot::open(bytes)?.records(&mut |_| {}, &mut |_| {});
+    let read = |bytes: &[u8]| Snapshot::open(bytes)?.records(&mut |_| {}, &mut |_| {}, &mut |_| {});
     let hash = |bytes: &[u8]| Snapshot::open(bytes)?.check_hash();
     read(&file).and(hash(&file)).expect("it is good");
 

@@ -270,8 +270,14 @@ mod tests {
     #[tokio::test]
     async fn a_servers_audit_is_followed_to_its_end() {
         const LINES: &str = "200 OK\r\ncontent-type: application/x-ndjson";
-        let report =
-            Report { revision: 7, opened: true, clean: true, copies: Vec::new(), findings: Vec::new() };
+        let report = Report {
+            revision: 7,
+            opened: true,
+            clean: true,
+            copies: Vec::new(),
+            findings: Vec::new(),
+            residue: Default::default(),
+        };
         let line = |line: &Line| serde_json::to_string(line).expect("JSON") + "\n";
         let progress = line(&Line::Progress { done: 1, total: 2 });
         let whole = format!("{progress}{progress}{}", line(&Line::Report(report.clone())));

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use coffer_keys::Health;
-use coffer_keys::audit::{Copies, Problem, Report};
+use coffer_keys::audit::{Copies, Engine, Problem, Report};
 use coffer_types::terminal::{Paint, columns, escaped};
+use indicatif::HumanBytes;
 
 use crate::flags::storage::StoreFlags;
 
@@ -34,6 +35,11 @@ pub(crate) fn render(
         _ => format!("When every server encrypts them with the key that you want: {command}"),
     });
     out.push_str(&verdict(report, configuration, advice, paint));
+    if store.snapshot.is_some() && !report.residue.is_empty() {
+        out.push_str(
+            "No command changes this copy, so protect it like the plaintext itself, or replace it.\n",
+        );
+    }
     out
 }
 
@@ -146,7 +152,7 @@ fn tally(problem_count: u64, stale_count: u64, live: u64) -> String {
     }
 }
 
-/// Formats the overall verdict, followed by `advice` and by notes on wrong keys and on plaintext in the history.
+/// Formats the overall verdict, followed by `advice` and by notes on wrong keys and on former values.
 /// `configuration` is the result of checking the server's encryption file, or `None` if that found nothing to report.
 fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String>, paint: Paint) -> String {
     let mut out = String::new();
@@ -185,6 +191,12 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
             "No Secret is plaintext among {live} stored objects (revision {}). To check that your keys decrypt them, add --config FILE.",
             report.revision
         ),
+        (false, _) if !report.has_live_problem() => writeln!(
+            out,
+            "{}: no live object has a problem, but former values remain in plaintext (revision {}).",
+            paint.red("Not clean"),
+            report.revision
+        ),
         (false, _) => writeln!(
             out,
             "{}: {} (revision {}).",
@@ -204,24 +216,94 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
     if let Some(advice) = advice {
         let _ = writeln!(out, "{advice}");
     }
+    out + &residue(report)
+}
 
-    // Warn about earlier revisions of Secrets that are unencrypted, which is what the provider `identity` means.
-    let history: u64 = report
-        .copies
-        .iter()
-        .filter(|copies| copies.provider == "identity" && copies.resource == "secrets")
-        .filter_map(|copies| copies.old_revisions)
-        .sum();
-    if history > 0 {
-        let finding = match history {
-            1 => "1 old revision of a Secret is plaintext; it stays".to_owned(),
-            _ => format!("{history} old revisions of Secrets are plaintext; they stay"),
-        };
-        let _ = writeln!(
-            out,
-            "{finding} in the store until that is compacted and defragmented (coffer defrag, or etcdctl), \
-             and in every copy of its file."
-        );
+/// Formats what remains of former plaintext, what could not be searched for it, and the step that removes it.
+fn residue(report: &Report) -> String {
+    let residue = &report.residue;
+    let mut out = String::new();
+    for (resource, count) in &residue.old_revisions {
+        let revisions = if *count == 1 { "revision" } else { "revisions" };
+        let _ =
+            writeln!(out, "The history has {count} old {revisions} of {} in plaintext.", escaped(resource));
+    }
+
+    match &residue.in_free_pages {
+        Some(resources) if resources.is_empty() => {}
+        Some(resources) => {
+            let names = Vec::from_iter(resources.iter().map(|name| escaped(name))).join(", ");
+            let _ =
+                writeln!(out, "The file's free pages have held {names} in plaintext, and were not erased.");
+        }
+        None => {
+            let size =
+                residue.unread_bytes.map(|bytes| format!(" ({})", HumanBytes(bytes))).unwrap_or_default();
+            let lacks_history = report.copies.iter().any(|copies| copies.old_revisions.is_none());
+            let history = if lacks_history { " and its history" } else { "" };
+            let _ = writeln!(
+                out,
+                "Not checked: the running store's free pages{size}{history}, which keep any former plaintext."
+            );
+        }
+    }
+
+    if !out.is_empty() {
+        let _ = writeln!(out, "To remove former values: {}", purge_command(residue.engine, report.revision));
     }
     out
+}
+
+/// Returns the step that removes the values which were replaced up to `revision` from the store's history and file.
+fn purge_command(engine: Option<Engine>, revision: i64) -> String {
+    match engine {
+        Some(Engine::Etcd) => format!("etcdctl compact --physical {revision}; etcdctl defrag --cluster"),
+        Some(Engine::Embedded) => "coffer defrag".to_owned(),
+        Some(Engine::Kine) => {
+            "once kine has compacted them, stop it and run: sqlite3 state.db VACUUM".to_owned()
+        }
+        None => "coffer defrag, or for etcd, etcdctl compact and etcdctl defrag --cluster".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_verdict_names_former_plaintext_what_was_not_read_and_the_remedy() {
+        const CLEAN: &str = "Clean: all 0 live objects are readable and stored as configured (revision 7).";
+        const NOT_CLEAN: &str =
+            "Not clean: no live object has a problem, but former values remain in plaintext (revision 7).";
+        const ETCD: &str = "To remove former values: etcdctl compact --physical 7; etcdctl defrag --cluster";
+        for (residue, expected) in [
+            (json!({"engine": "etcd", "inFreePages": []}), &[CLEAN][..]),
+            (
+                json!({"engine": "etcd", "unreadBytes": 3 << 20}),
+                &[
+                    CLEAN,
+                    "Not checked: the running store's free pages (3.00 MiB), which keep any former plaintext.",
+                    ETCD,
+                ],
+            ),
+            (
+                json!({"engine": "etcd", "oldRevisions": {"secrets": 1}, "inFreePages": []}),
+                &[NOT_CLEAN, "The history has 1 old revision of secrets in plaintext.", ETCD],
+            ),
+            (
+                json!({"engine": "embedded", "inFreePages": ["secrets"]}),
+                &[
+                    NOT_CLEAN,
+                    "The file's free pages have held secrets in plaintext, and were not erased.",
+                    "To remove former values: coffer defrag",
+                ],
+            ),
+        ] {
+            let clean = expected[0] == CLEAN;
+            let report = json!({"revision": 7, "opened": true, "clean": clean, "copies": [], "findings": [], "residue": residue});
+            assert_eq!(conclusion(&serde_json::from_value(report).expect("a report"), None), expected);
+        }
+    }
 }

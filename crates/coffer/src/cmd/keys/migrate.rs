@@ -22,6 +22,12 @@ use crate::{client, stored};
 const PERMISSIONS: &str =
     "migration needs list and patch on each resource in all namespaces; select another user with --context";
 
+/// The last step of a migration. The API does not show which store a server has, or what its former values were.
+const PURGE: &str = "coffer: the former values stay in the store's history and free pages; if any were plaintext, remove them\n  \
+    for etcd: etcdctl compact --physical REVISION; etcdctl defrag --cluster\n  \
+    for the embedded store: coffer defrag\n  \
+    coffer audit prints the command for your store, with the revision";
+
 /// Rewrites the stored objects under the write key, the key with which the API server now encrypts, and prints the
 /// counts. Exits with 1 if one could not be rewritten.
 pub(crate) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
@@ -96,6 +102,9 @@ pub(crate) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
             require_loaded()?;
             if drift.is_none() && !flags.dry_run {
                 say(&unverified_notice(flags, &progress));
+            }
+            if !flags.dry_run && progress.failed() == 0 {
+                say(PURGE);
             }
             Ok(if progress.failed() == 0 { Exit::Done } else { Exit::Problem })
         }

@@ -109,7 +109,7 @@ fn old_plaintext_is_purged_and_a_lost_store_is_restored() {
     check(
         at,
         &[
-            ("coffer keys migrate --kubeconfig data/kubeconfig", 0, ""),
+            ("coffer keys migrate --kubeconfig data/kubeconfig", 0, "coffer defrag"),
             (
                 "coffer snapshot save - --data-dir data | gzip >s.gz; coffer snapshot save s --data-dir data; stat -c %a s",
                 0,
@@ -117,8 +117,10 @@ fn old_plaintext_is_purged_and_a_lost_store_is_restored() {
             ),
             (&format!("grep -q {PASSWORD} s"), 1, ""),
             (&plaintext, 0, ""),
+            ("coffer audit --data-dir data", 1, "To remove former values: coffer defrag"),
             ("coffer defrag --kubeconfig data/kubeconfig", 0, "Purged"),
             (&plaintext, 1, ""),
+            ("coffer audit --data-dir data", 0, "Clean"),
             ("coffer audit --snapshot s.gz --config data/encryption.yaml", 0, "Clean"),
             ("coffer snapshot save data/encryption.yaml --data-dir data", 2, "not a valid snapshot"),
             ("coffer snapshot restore s --data-dir data", 1, "already exists"),

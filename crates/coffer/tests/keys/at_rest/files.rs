@@ -23,7 +23,11 @@ fn compressed_archived_and_piped_snapshots_give_the_same_report() {
     let mut live = sh(at, ". ./env; etcdctl snapshot save s &>log; coffer audit --config both.json");
     assert!(live.stdout.contains("1 of 2 copies is not under the write key"), "{live:?}");
     // Migrating the cluster does nothing for a backup.
-    live.stdout = live.stdout.replace(
+    // Only a file's free pages can be read.
+    let (read, unread) =
+        live.stdout.split_once("Not checked: the running store's free pages (").expect("a note");
+    assert!(unread.contains("etcdctl defrag --cluster"), "{unread}");
+    live.stdout = read.replace(
         "When every server encrypts them with the key that you want: coffer keys migrate secrets",
         "Every value decrypts. Keep the older keys for as long as you keep this snapshot.",
     );
@@ -172,14 +176,14 @@ fn kines_database_is_read_with_its_write_ahead_log() {
             ("sqlite3 state.db <fill; cp -r db before", 0, ""),
             (
                 "coffer audit --snapshot checkpointed.db --config new.json",
-                0,
-                "2 old revisions of Secrets are plaintext",
+                1,
+                "2 old revisions of secrets in plaintext",
             ),
             (
                 "cp checkpointed.db one.db; sqlite3 one.db 'DELETE FROM kine WHERE id > 4'; \
                  coffer audit --snapshot one.db --config new.json",
-                0,
-                "1 old revision of a Secret is plaintext; it stays",
+                1,
+                "1 old revision of secrets in plaintext",
             ),
             ("coffer audit --snapshot db/state.db", 1, "plaintext secrets late/a"),
             ("tar cz db | coffer audit --snapshot -", 1, "plaintext secrets late/a"),

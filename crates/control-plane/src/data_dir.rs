@@ -1,4 +1,5 @@
-//! The directory of `coffer up`: keys, certificates, the kubeconfig, and the embedded store.
+//! The directory of `coffer up`: keys, certificates, the kubeconfig, and the embedded store. That of `coffer apiserver`
+//! has only the store and its encryption key.
 //!
 //! Each secret file has mode 0600 in a directory of mode 0700. It is written under a temporary name, synced and
 //! renamed, so a crash leaves either the old file or the new one.
@@ -13,14 +14,14 @@ use coffer_auth::pki::{self, Client, Files, Wanted};
 use coffer_config::encryption::Reload;
 use coffer_runtime::serve::Certificate;
 use coffer_store::embedded::{DATA_FILE, Lock};
-use coffer_store::kv::Kv;
+use coffer_store::kv::{Kv, RangeRequest};
 use coffer_store::platform::DirBuilderExt;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::{Clock, Timestamp};
 use tokio_util::sync::CancellationToken;
 
-use crate::encryption::{Configured, EncryptionSettings, require_plugins};
+use crate::encryption::{Configured, EncryptionSettings};
 use crate::error::{Error, ErrorKind};
 use crate::store::{self, EtcdSettings};
 use crate::{certificate, ec_key};
@@ -36,10 +37,13 @@ const ENCRYPTED: [&str; 6] = [
     "generatorstates.generators.external-secrets.io",
 ];
 
+/// The name of the encryption configuration in a data directory.
+const ENCRYPTION_FILE: &str = "encryption.yaml";
+
 /// The content of the directory's `.gitignore`. It lists Coffer's files instead of `*`, because the directory may also
 /// hold a project's files.
 const GITIGNORE: &str = "\
-# Written by coffer up. These files hold keys and Secrets.
+# Written by Coffer. These files hold keys and Secrets.
 /.gitignore
 /.*.new
 /.coffer-*
@@ -49,6 +53,7 @@ const GITIGNORE: &str = "\
 /lock
 /node/
 /pki/
+/store.*
 /store/
 ";
 
@@ -100,19 +105,14 @@ impl DataDir {
         let kv = store::open(etcd, &self.store(), clock).await?;
 
         let settings = EncryptionSettings::new(self.encryption(), Reload::Automatic);
-        let mut configured = Configured::load(&settings, clock, random).await?;
-
-        let transformers = configured.encryption.current().transformers();
-        if let Err(error) = store::check_stored_secrets(&*kv, &transformers, prefix, &settings.file).await {
+        let configured = Configured::load(&settings, clock, random).await?;
+        if let Err(error) = configured.check_stored_secrets(&*kv, prefix).await {
             if is_new_key {
                 // The generated key decrypts nothing, and must not be mistaken for the missing one later.
                 self.remove_encryption();
             }
-            require_plugins(&configured.encryption.current(), &settings.file).await?;
             return Err(error);
         }
-
-        configured.vet(store::keep_data_readable(&kv, prefix, configured.encryption.clone()));
         Ok((kv, configured))
     }
 
@@ -152,7 +152,7 @@ impl DataDir {
 
     /// Returns the path of the encryption configuration file.
     pub fn encryption(&self) -> PathBuf {
-        self.path.join("encryption.yaml")
+        self.path.join(ENCRYPTION_FILE)
     }
 
     /// Loads the keys and certificates, and first creates or renews those that need it. `names` are additional names
@@ -202,10 +202,7 @@ impl DataDir {
             ));
         }
 
-        let text = coffer_config::encryption::generate(&ENCRYPTED, random).map_err(|error| {
-            Error::with_context(ErrorKind::Generation, "cannot generate an encryption key", error)
-        })?;
-        write_private(&path, text.expose())?;
+        generate_encryption(&path, random)?;
         Ok(true)
     }
 
@@ -275,6 +272,42 @@ impl DataDir {
         }
         Ok(path)
     }
+}
+
+/// Returns the encryption configuration in `directory`, which has the open embedded store `kv`. An empty store gets one
+/// with a new key. A store that has been used without one keeps its plaintext, and gives `None`.
+///
+/// The store's lock keeps another process from generating a second key.
+pub async fn own_encryption(
+    directory: &Path,
+    kv: &dyn Kv,
+    random: &dyn Random,
+) -> Result<Option<PathBuf>, Error> {
+    let path = directory.join(ENCRYPTION_FILE);
+    // A link whose target is missing must fail to load, and not count as a choice of plaintext.
+    if path.symlink_metadata().is_ok() {
+        return Ok(Some(path));
+    }
+
+    let all = bytes::Bytes::from_static(&[0]);
+    let request =
+        RangeRequest { start: all.clone(), end: all, limit: 1, keys_only: true, ..RangeRequest::default() };
+    let stored =
+        kv.range(request).await.map_err(|error| Error::from_source(ErrorKind::StoreRequest, error))?;
+    if !stored.items.is_empty() {
+        return Ok(None);
+    }
+    hide_from_git(directory)?;
+    generate_encryption(&path, random)?;
+    Ok(Some(path))
+}
+
+/// Writes an encryption configuration with a new key to `path`.
+fn generate_encryption(path: &Path, random: &dyn Random) -> Result<(), Error> {
+    let text = coffer_config::encryption::generate(&ENCRYPTED, random).map_err(|error| {
+        Error::with_context(ErrorKind::Generation, "cannot generate an encryption key", error)
+    })?;
+    write_private(path, text.expose())
 }
 
 /// Writes the directory's `.gitignore`. An existing one may be a project's, and is left alone.

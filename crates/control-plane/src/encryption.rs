@@ -1,13 +1,16 @@
-//! Loads the encryption configuration with its KMS plugins, and reloads it.
+//! Loads the encryption configuration with its KMS plugins, checks it against the stored Secrets, and reloads it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coffer_config::encryption::{Reload, Transformers};
+use coffer_keys::at_rest::{AtRestError, foreign_copy};
+use coffer_keys::audit::key_guard::KeyGuard;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
-use coffer_server::encryption::{Encryption, InUse, Loader, LoaderParts, Reloader, Vet};
+use coffer_server::encryption::{Encryption, InUse, Loader, LoaderParts, Reloader};
 use coffer_store::Storage;
+use coffer_store::kv::Kv;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
@@ -17,7 +20,7 @@ use crate::key_guard::Guard;
 use crate::watched_file::WatchedFile;
 
 /// How an encryption configuration is loaded.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct EncryptionSettings {
     /// The path of the EncryptionConfiguration file.
     pub file: PathBuf,
@@ -25,12 +28,14 @@ pub struct EncryptionSettings {
     pub reload: Reload,
     /// Whether KMS v1 providers are accepted.
     pub kms_v1: bool,
+    /// The registry for the metrics of encryption, which the server then uses too.
+    pub metrics: Arc<Registry>,
 }
 
 impl EncryptionSettings {
     /// Creates settings for `file` that reject KMS v1 providers.
     pub fn new(file: impl Into<PathBuf>, reload: Reload) -> Self {
-        Self { file: file.into(), reload, kms_v1: false }
+        Self { file: file.into(), reload, kms_v1: false, metrics: Arc::default() }
     }
 }
 
@@ -43,12 +48,11 @@ pub struct Configured {
     pub metrics: Arc<Registry>,
 }
 
-/// An encryption configuration file, with the loader and the extra check for reloading it.
+/// An encryption configuration file, with the loader that reloads it.
 pub(crate) struct Watched {
     loader: Loader,
     pub(crate) reload: Reload,
     pub(crate) file: Arc<WatchedFile>,
-    vet: Option<Vet>,
 }
 
 impl Configured {
@@ -73,14 +77,50 @@ impl Configured {
         Ok(Self {
             encryption: Encryption::start(&loader, loaded),
             metrics: loader.metrics().clone(),
-            watched: Some(Watched { loader, reload, file: Arc::new(watched), vet: None }),
+            watched: Some(Watched { loader, reload, file: Arc::new(watched) }),
         })
     }
 
-    /// Sets a check that each changed file must pass before it is used.
-    pub(crate) fn vet(&mut self, vet: Vet) {
-        if let Some(watched) = &mut self.watched {
-            watched.vet = Some(vet);
+    /// Whether new Secrets are encrypted.
+    pub fn encrypts_secrets(&self) -> bool {
+        !self.encryption.current().transformers().transformer_for("", "secrets").writes_under().is_empty()
+    }
+
+    /// Checks, before anything is written, that the keys belong to the Secrets that `kv` has below `prefix`.
+    ///
+    /// Fails if none of the keys decrypts the stored Secrets, or if those use another key with the write key's name.
+    /// If a KMS plugin is unhealthy, the error names that instead.
+    pub async fn check_stored_secrets(&self, kv: &dyn Kv, prefix: &str) -> Result<(), Error> {
+        let result = self.compare_with_store(kv, prefix).await;
+        if let (Err(_), Some(watched)) = (&result, &self.watched) {
+            require_plugins(&self.encryption.current(), Path::new(&watched.name())).await?;
+        }
+        result
+    }
+
+    async fn compare_with_store(&self, kv: &dyn Kv, prefix: &str) -> Result<(), Error> {
+        let failed = |error| match error {
+            AtRestError::Key(error) => Error::from_source(ErrorKind::InvalidPrefix, error),
+            error @ AtRestError::Store(_) => Error::from_source(ErrorKind::StoreRequest, error),
+        };
+        let transformers = self.encryption.current().transformers();
+        let foreign = foreign_copy(kv, &transformers, prefix, "secrets").await.map_err(failed)?;
+
+        let Some(file) = self.watched.as_ref().map(Watched::name) else {
+            let Some(key) = foreign else { return Ok(()) };
+            let message =
+                format!("the store contains encrypted Secrets, such as {key}, but the server has no keys");
+            return Err(Error::new(ErrorKind::NotConfigured, message));
+        };
+        if let Some(key) = foreign {
+            let message = format!("the store contains Secrets that no key of {file} decrypts, such as {key}");
+            return Err(Error::new(ErrorKind::ForeignSecrets, message));
+        }
+
+        let guard = KeyGuard::new(transformers.transformer_for("", "secrets"));
+        match guard.check(kv, prefix).await.map_err(failed)? {
+            None => Ok(()),
+            Some(conflict) => Err(Error::new(ErrorKind::KeyConflict, format!("{file}: {conflict}"))),
         }
     }
 }
@@ -92,15 +132,14 @@ impl Watched {
     }
 
     /// Builds the task that applies each accepted change of the encryption configuration to `storage`, and reports a
-    /// change that is not applied. `guard` rejects a file whose key for new writes differs from the key of that name
-    /// under which Secrets are stored.
+    /// change that is not applied. `guard` rejects a file that does not fit the stored data.
     pub(crate) fn reloader(
         self,
         encryption: Arc<Encryption>,
         storage: Arc<Storage>,
         guard: Arc<Guard>,
     ) -> Reloader {
-        let vet = Some(guard.clone().vet(self.vet));
+        let vet = Some(guard.clone().vet(encryption.clone()));
         let swap = Box::new(move |transformers| storage.set_transformers(guard.replace(transformers)));
         Reloader { loader: self.loader, file: self.file, encryption, swap, vet }
     }
@@ -112,7 +151,7 @@ fn loader(settings: &EncryptionSettings, clock: &Arc<dyn Clock>, random: &Arc<dy
         reload: settings.reload,
         clock: clock.clone(),
         random: random.clone(),
-        metrics: Arc::default(),
+        metrics: settings.metrics.clone(),
         allow_kms_v1: settings.kms_v1,
     })
 }
@@ -127,7 +166,7 @@ async fn load(input: InputFile, file: &Path, loader: &Loader) -> Result<InUse, E
 
 /// Fails if a KMS plugin is unhealthy. Without this check, all of that plugin's values would be reported as
 /// undecryptable.
-pub(crate) async fn require_plugins(loaded: &InUse, file: &Path) -> Result<(), Error> {
+async fn require_plugins(loaded: &InUse, file: &Path) -> Result<(), Error> {
     loaded.check_plugins().await.map_err(|why| {
         let context = format!("a KMS plugin of {} is unhealthy", file.display());
         Error::with_context(ErrorKind::PluginUnhealthy, context, why)

@@ -69,6 +69,8 @@ pub enum ErrorKind {
     PluginUnhealthy,
     /// The store contains Secrets that no configured key decrypts.
     ForeignSecrets,
+    /// The store contains encrypted Secrets, and the server has no encryption configuration.
+    NotConfigured,
     /// Stored Secrets were encrypted with a key that has the same name as the key for new writes, but differs from it.
     KeyConflict,
 }

@@ -1,15 +1,16 @@
-//! Connects [`KeyGuard`] to a server's storage, reloads and readiness.
+//! The guards of every running server: no reload makes stored data unreadable, and no Secret is written under a key
+//! that differs from the stored Secrets' key of that name.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_config::encryption::Transformers;
 use coffer_crypto::Transformer;
+use coffer_keys::at_rest::lost_copy;
 use coffer_keys::audit::key_guard::KeyGuard;
-use coffer_server::encryption::Vet;
+use coffer_server::encryption::{Encryption, Vet};
 use coffer_server::health::HealthCheck;
 use coffer_store::clusters::Clusters;
-use coffer_store::kv::Kv;
 use coffer_store::stored_resource::StoredResource;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
@@ -25,7 +26,7 @@ pub(crate) struct Guard {
     current: Mutex<Arc<KeyGuard>>,
     /// Notified each time that [`Self::run`] finds that Secrets may be written.
     clear: Notify,
-    kv: Arc<dyn Kv>,
+    clusters: Clusters,
     prefix: String,
     clock: Arc<dyn Clock>,
 }
@@ -43,26 +44,38 @@ impl Guard {
         let guard = Self {
             current: Mutex::new(secrets.clone()),
             clear: Notify::new(),
-            kv: clusters.of(StoredResource::SECRETS).clone(),
+            clusters: clusters.clone(),
             prefix: prefix.to_owned(),
             clock: clock.clone(),
         };
         (Arc::new(guard), by_resource(transformers, secrets))
     }
 
-    /// Builds the check that rejects a reloaded encryption configuration if `other` rejects it, or if stored Secrets
-    /// use a different key under the name of its key for new writes.
-    pub(crate) fn vet(self: Arc<Self>, other: Option<Vet>) -> Vet {
+    /// Builds the check that rejects a reloaded configuration if it loses an object that `encryption` decrypts, or if
+    /// stored Secrets use a different key under the name of its key for new writes.
+    pub(crate) fn vet(self: Arc<Self>, encryption: Arc<Encryption>) -> Vet {
         Box::new(move |next| {
             let guard = self.clone();
-            let other = other.as_ref().map(|vet| vet(next.clone()));
+            let present = encryption.current().transformers();
             Box::pin(async move {
-                if let Some(other) = other {
-                    other.await?;
-                }
+                guard.keep_readable(&present, &next).await?;
                 guard.verify(&KeyGuard::new(next.transformer_for("", "secrets"))).await
             })
         })
+    }
+
+    /// Fails if `next` does not decrypt a stored object that `present` does, or if that cannot be checked.
+    async fn keep_readable(&self, present: &Transformers, next: &Transformers) -> Result<(), String> {
+        for kv in self.clusters.all() {
+            let lost = lost_copy(&**kv, present, next, &self.prefix).await;
+            if let Some(key) = lost.map_err(|error| error.to_string())? {
+                return Err(format!(
+                    "no provider in the file decrypts {key}: keep the one that it is stored under (identity, for \
+                     plaintext) after the new one until `coffer keys migrate` has finished"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Starts guarding the key with which a reloaded configuration encrypts new Secrets, and returns the transformers
@@ -103,7 +116,8 @@ impl Guard {
 
     /// Fails if stored Secrets use a different key under the name of `key`, or if that cannot be checked.
     async fn verify(&self, key: &KeyGuard) -> Result<(), String> {
-        key.check(&*self.kv, &self.prefix).await.map_err(|error| error.to_string())?.map_or(Ok(()), Err)
+        let kv = self.clusters.of(StoredResource::SECRETS);
+        key.check(&**kv, &self.prefix).await.map_err(|error| error.to_string())?.map_or(Ok(()), Err)
     }
 }
 

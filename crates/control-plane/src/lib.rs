@@ -53,7 +53,7 @@ pub mod store;
 mod takeover;
 mod watched_file;
 
-pub use data_dir::DataDir;
+pub use data_dir::{DataDir, own_encryption};
 pub use error::{Error, ErrorKind, InputFile};
 pub use identity::Announcement;
 pub use server::{ControlPlane, ServerOptions};

@@ -1,14 +1,10 @@
-//! Opens etcd or the embedded store, and checks that the encryption keys can decrypt its data.
+//! Opens etcd or the embedded store.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use coffer_config::encryption::Transformers;
-use coffer_keys::at_rest::{AtRestError, foreign_copy, lost_copy};
-use coffer_keys::audit::key_guard::KeyGuard;
 use coffer_server::api::Writing;
-use coffer_server::encryption::{Encryption, Vet};
 use coffer_store::clusters::{Clusters, Override};
 use coffer_store::compactor::DEFAULT_INTERVAL;
 use coffer_store::embedded::{DATA_FILE, Embedded, EmbeddedOptions};
@@ -170,54 +166,4 @@ fn connect_kind(error: &ConnectError) -> ErrorKind {
         // With TLS 1.3, a rejected client certificate often shows only as a closed connection.
         ErrorKind::EtcdConnection
     }
-}
-
-/// Checks, before anything is written, that the encryption keys from `file` belong to the stored Secrets.
-///
-/// Fails if none of the keys decrypts the stored Secrets, or if they use another key with the write key's name.
-pub(crate) async fn check_stored_secrets(
-    kv: &dyn Kv,
-    transformers: &Transformers,
-    prefix: &str,
-    file: &Path,
-) -> Result<(), Error> {
-    let foreign = foreign_copy(kv, transformers, prefix, "secrets").await.map_err(|error| match error {
-        AtRestError::Key(error) => Error::from_source(ErrorKind::InvalidPrefix, error),
-        error @ AtRestError::Store(_) => Error::from_source(ErrorKind::StoreRequest, error),
-    })?;
-    if let Some(key) = foreign {
-        let message =
-            format!("the store contains Secrets that no key of {} decrypts, such as {key}", file.display());
-        return Err(Error::new(ErrorKind::ForeignSecrets, message));
-    }
-
-    let guard = KeyGuard::new(transformers.transformer_for("", "secrets"));
-    match guard.check(kv, prefix).await {
-        Ok(None) => Ok(()),
-        Ok(Some(conflict)) => {
-            Err(Error::new(ErrorKind::KeyConflict, format!("{}: {conflict}", file.display())))
-        }
-        Err(error) => Err(Error::from_source(ErrorKind::StoreRequest, error)),
-    }
-}
-
-/// Builds the check that rejects a reloaded configuration if it cannot decrypt a stored object that the current one
-/// can.
-pub(crate) fn keep_data_readable(kv: &Arc<dyn Kv>, prefix: &str, encryption: Arc<Encryption>) -> Vet {
-    let kv = kv.clone();
-    let prefix = prefix.to_owned();
-    Box::new(move |next| {
-        let kv = kv.clone();
-        let prefix = prefix.clone();
-        let present = encryption.current().transformers();
-        Box::pin(async move {
-            match lost_copy(&*kv, &present, &next, &prefix).await.map_err(|error| error.to_string())? {
-                None => Ok(()),
-                Some(key) => Err(format!(
-                    "no provider in the file decrypts {key}: keep the one that it is stored under (identity, for \
-                     plaintext) after the new one until `coffer keys migrate` has finished"
-                )),
-            }
-        })
-    })
 }

@@ -65,6 +65,9 @@ impl From<Error> for Failure {
             }
             ErrorKind::ForeignSecrets => problem(error)
                 .next("restore the keys that they were written under from a backup, or specify another store"),
+            ErrorKind::NotConfigured => problem(error).next(
+                "specify their keys with --encryption-provider-config, or restore encryption.yaml to the data directory",
+            ),
             // The advice for `Security` depends on the command, which knows where the keys came from.
             _ => problem(error),
         }

@@ -1,9 +1,11 @@
-//! `coffer up` with an encryption configuration that decrypts none of the stored Secrets.
+//! The keys of both servers: their defaults, and a configuration that decrypts none of the stored Secrets.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use coffer_sim::peers::{Process, run};
+use coffer_sim::marks::Mark;
+use coffer_sim::peers::{Pki, Process, free_port, run, until};
 use kube::{Client, Config, config::Kubeconfig};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -113,4 +115,88 @@ async fn up_uses_no_configuration_that_decrypts_no_stored_secret() {
     let up = start(at, "restored");
     assert_eq!(value(at).await, "bmV3");
     end(up);
+}
+
+/// `coffer apiserver` on the embedded store in `data`.
+struct Apiserver {
+    directory: tempfile::TempDir,
+    pki: Pki,
+    port: u16,
+}
+
+impl Apiserver {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let pki = Pki::create(&directory.path().join("pki"));
+        let port = free_port();
+        // `client` reads the kubeconfig from where `coffer up` has it.
+        std::fs::create_dir(directory.path().join("data")).expect("created");
+        let kubeconfig = pki.kubeconfig("admin", &format!("https://127.0.0.1:{port}"));
+        std::fs::copy(kubeconfig, directory.path().join("data/kubeconfig")).expect("copied");
+        Self { directory, pki, port }
+    }
+
+    fn command(&self, flags: &[&str]) -> Command {
+        let mut command = coffer(self.directory.path());
+        command.env("COFFER_LOG", "warn");
+        command.args(["apiserver", "--data-dir=data", "--bind-address=127.0.0.1", "--controllers=none"]);
+        command.arg(format!("--secure-port={}", self.port)).args(self.pki.server_flags()).args(flags);
+        command
+    }
+
+    fn start(&self, name: &str, flags: &[&str]) -> Process {
+        let mut process = Process::start(name, &mut self.command(flags), self.directory.path());
+        let log = self.directory.path().join(format!("{name}.log"));
+        process.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains("is ready")));
+        process
+    }
+
+    async fn create_secret(&self, value: &str) {
+        let secret = json!({"metadata": {"name": "app"}, "stringData": {"k": value}});
+        let client = client(self.directory.path()).await;
+        call(&client, "POST", "/api/v1/namespaces/default/secrets", secret).await.expect("created");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apiserver_encrypts_a_new_store_and_has_the_guards_of_up() {
+    let server = Apiserver::new();
+    let at = server.directory.path();
+    let file = at.join("data/encryption.yaml");
+    let process = server.start("first", &[]);
+    let mark = Mark::new("made-up-password");
+    server.create_secret(mark.text()).await;
+    assert!(!process.log().contains("plaintext"), "{}", process.log());
+
+    std::fs::write(&file, FOREIGN).expect("written");
+    let rejection = "no provider in the file decrypts /registry/secrets/default/app";
+    until("the rejection", || process.log().contains(rejection).then_some(()));
+    end(process);
+    mark.assert_absent("the store", std::fs::read(at.join("data/store.db")).expect("a store"));
+
+    let ran = run(&mut server.command(&[]));
+    assert!(ran.code == 1 && ran.stderr.contains("Secrets that no key of data/encryption.yaml"), "{ran:?}");
+    std::fs::remove_file(&file).expect("removed");
+    let ran = run(&mut server.command(&[]));
+    assert!(ran.code == 1 && ran.stderr.contains("the server has no keys") && !file.exists(), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apiserver_keeps_serving_a_store_without_encryption_and_gives_it_no_root() {
+    let server = Apiserver::new();
+    let at = server.directory.path();
+    let (rule, _) = FOREIGN.split_once("aesgcm").expect("a provider");
+    std::fs::write(at.join("plain.yaml"), format!("{rule}identity: {{}}\n")).expect("written");
+    let process = server.start("first", &["--encryption-provider-config=plain.yaml"]);
+    server.create_secret("value").await;
+    end(process);
+
+    let process = server.start("second", &[]);
+    assert_eq!(value(at).await, "dmFsdWU=");
+    assert!(process.log().contains("warning: Secrets are stored in plaintext"), "{}", process.log());
+    assert!(!at.join("data/encryption.yaml").exists());
+    let ran =
+        run(coffer(at).args(["keys", "root", "create", "--root-file=root", "--kubeconfig=data/kubeconfig"]));
+    assert!(ran.code == 1 && ran.stderr.contains("the root would be stored in plaintext"), "{ran:?}");
+    end(process);
 }

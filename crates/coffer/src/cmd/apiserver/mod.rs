@@ -1,5 +1,6 @@
 //! `coffer apiserver`: the API server alone.
 
+mod encryption;
 pub(crate) mod flags;
 pub(crate) mod settings;
 
@@ -8,8 +9,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use coffer_config::encryption::Reload;
-use coffer_control_plane::encryption::{Configured, EncryptionSettings};
 use coffer_control_plane::{Announcement, ControlPlane, Error, ServerOptions, certificate, store};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -23,6 +22,7 @@ use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
+use self::encryption::Keys;
 use self::flags::Apiserver;
 use self::settings::customization::Customization;
 use self::settings::{access, audit_log};
@@ -59,10 +59,12 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     audit_log::create_directory(&flags.audit_log)?;
     let audit_log = audit_log::open(&flags.audit_log)?;
 
-    let encryption = load_encryption(flags, FeatureGates::parse(&gates)?, &clock, &random).await?;
+    // The keys of the flag are loaded before the store is opened, so that a wrong file is reported at once.
+    let keys = Keys::new(flags, FeatureGates::parse(&gates)?, &clock, &random);
+    let given = keys.given().await?;
 
     // Set up authentication and authorization, and warn if the CA that pods get does not verify the certificate.
-    access::load(flags, &mut security, &clock, &random, &encryption.metrics).await?;
+    access::load(flags, &mut security, &clock, &random, &given.metrics).await?;
     security.keep_root_ca(certificate.clone(), clock.clone());
     if customization.controllers.contains(OptionalController::RootCa)
         && !certificate.is_verified_by(&security.root_ca, clock.now())
@@ -77,6 +79,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let clusters =
         store::open_all(&(&flags.etcd).into(), &flags.storage.etcd_servers_overrides, directory, &clock)
             .await?;
+    let encryption = keys.for_store(given, &clusters, &mut review).await?;
     let address = SocketAddr::new(flags.bind_address, flags.secure_port);
     let listener = bind(address, "--bind-address and --secure-port").await?;
     let address = listener.local_addr().map_err(Failure::problem)?;
@@ -147,21 +150,6 @@ fn check_storage_flags(flags: &Apiserver) -> Result<(), Failure> {
     flags.data_dir.as_deref().map_or(Ok(()), reject_directory_of_up)
 }
 
-/// Loads `--encryption-provider-config`. Without that flag, objects are stored in plaintext.
-async fn load_encryption(
-    flags: &Apiserver,
-    gates: FeatureGates,
-    clock: &Arc<dyn Clock>,
-    random: &Arc<dyn Random>,
-) -> Result<Configured, Failure> {
-    let Some(file) = &flags.encryption_provider_config else { return Ok(Configured::none()) };
-    let reload =
-        if flags.encryption_provider_config_automatic_reload { Reload::Automatic } else { Reload::Never };
-    let mut settings = EncryptionSettings::new(file, reload);
-    settings.kms_v1 = gates.kms_v1;
-    Ok(Configured::load(&settings, clock, random).await?)
-}
-
 /// Returns the address to publish in the kubernetes Service.
 fn endpoint(flags: &Apiserver, bound: SocketAddr, review: &mut Review) -> Option<SocketAddr> {
     if flags.endpoint_reconciler_type == "none" {
@@ -177,12 +165,11 @@ fn endpoint(flags: &Apiserver, bound: SocketAddr, review: &mut Review) -> Option
     None
 }
 
-/// Rejects the data directory of `coffer up`. Its store is in a subdirectory, so this server would create an empty one
-/// next to it, and all objects would seem lost.
+/// Rejects the data directory of `coffer up`, whose certificates, node and operator this server would ignore.
 fn reject_directory_of_up(directory: &Path) -> Result<(), Failure> {
     let store = directory.join("store");
     let keys = directory.join("encryption.yaml");
-    if !(store.is_dir() && keys.is_file()) {
+    if !(store.is_dir() && keys.is_file() && directory.join("pki").is_dir()) {
         return Ok(());
     }
 

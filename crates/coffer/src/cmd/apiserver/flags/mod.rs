@@ -64,7 +64,8 @@ pub(crate) struct Apiserver {
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
 
-    /// EncryptionConfiguration; without it nothing is encrypted, as in kube-apiserver
+    /// EncryptionConfiguration. Without it, etcd gets plaintext, as from kube-apiserver, and a new --data-dir gets a
+    /// generated key in its encryption.yaml
     #[arg(long, value_name = "FILE")]
     pub(crate) encryption_provider_config: Option<PathBuf>,
 

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpoint::{cluster_id, is_target_full};
 use super::kms_gate::KmsGate;
 use super::promotion::Promotion;
+use super::replicator::Progress;
 use super::{Error, KeyProof, Link, Replicator, Rules, Side, kms_probe, load_rules, surplus};
 use crate::pair::{self, KmsReport, MarkerStatus, Problem, Reason, StandbyReport};
 use crate::rotation::KMS_HEALTHY;
@@ -53,10 +54,10 @@ pub struct Standby<'a> {
 }
 
 impl Standby<'_> {
-    /// Joins the election and replicates as its leader, until `stop`. The marker stays.
+    /// Joins the election and replicates whenever it leads, until `stop`. The marker stays.
     ///
     /// # Errors
-    /// The configuration is wrong, or leadership was lost.
+    /// The configuration is wrong, or the target is full or has been promoted.
     pub async fn run(&self, stop: CancellationToken) -> Result<(), Error> {
         let replicator = self.replicator;
         let base = replicator.rules();
@@ -74,29 +75,46 @@ impl Standby<'_> {
             retry_period,
         };
 
-        let mut outcome = None;
-        let slot = &mut outcome;
-        let lead =
-            |stop: CancellationToken| async move { *slot = stop.run_until_cancelled(self.lead()).await };
-        let election = Election::new(config, self.api.clone(), replicator.link.clock.clone());
-        let ended = tokio::select! {
-            ended = election.reported(replicator.outages.clone()).run(stop, lead) => ended,
+        tokio::select! {
+            result = self.campaign(&config, &stop) => result,
             never = self.reload_rules(&base) => match never {},
-        };
+        }
+    }
 
-        match (outcome, ended) {
-            (Some(Err(error)), _) => Err(error),
-            (_, Ended::Shutdown) => Ok(()),
-            _ if is_target_full(&replicator.link).await => Err(Error::TargetFull),
-            _ => Err(Error::Displaced),
+    /// Leads for one term after another. A missed renewal of the Lease ends only the term.
+    async fn campaign(&self, config: &ElectionConfig, stop: &CancellationToken) -> Result<(), Error> {
+        let replicator = self.replicator;
+        let mut progress = None;
+        loop {
+            let mut outcome = None;
+            let (slot, kept) = (&mut outcome, &mut progress);
+            let lead = |stop: CancellationToken| async move {
+                *slot = stop.run_until_cancelled(self.lead(kept)).await
+            };
+            let election = Election::new(config.clone(), self.api.clone(), replicator.link.clock.clone());
+            let ended = election.reported(replicator.outages.clone()).run(stop.clone(), lead).await;
+            replicator.step_down();
+
+            match (outcome, ended) {
+                // The outage that has ended a term may not be over when the next one begins.
+                (Some(Err(error)), _) if progress.is_some() && error.is_transient() => {
+                    tracing::warn!("cannot resume replication yet: {error}");
+                    stop.run_until_cancelled(replicator.link.clock.sleep(config.retry_period)).await;
+                }
+                (Some(Err(error)), _) => return Err(error),
+                (_, Ended::Shutdown) => return Ok(()),
+                _ if is_target_full(&replicator.link).await => return Err(Error::TargetFull),
+                _ => {}
+            }
         }
     }
 
     /// Does the leader's work: marks the cluster as a Standby, replicates, and keeps the marker and the report current.
-    async fn lead(&self) -> Result<Infallible, Error> {
+    /// `progress` is what an earlier term of this process has left, if there was one.
+    async fn lead(&self, progress: &mut Option<Progress>) -> Result<Infallible, Error> {
         tracing::info!("Acquired leader lease");
         self.require_unpromoted().await?;
-        let start = self.replicator.prepare().await?;
+        let start = self.replicator.begin_term(progress).await?;
         let assumes_keys = matches!(self.replicator.link.proof, KeyProof::Assumed);
         if let Some(active) = self.active.as_ref().filter(|_| assumes_keys) {
             self.register(active).await?;

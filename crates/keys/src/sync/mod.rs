@@ -113,8 +113,8 @@ pub enum Error {
     /// A full copy would overwrite or delete keys of the Standby that are not proven to have come from the Active.
     #[error("the copy needs approval\n{0}")]
     Unapproved(Box<Plan>),
-    /// Another replicator has taken over, or this one could not renew its Lease.
-    #[error("another replicator has taken over the target, or this one could not renew its Lease")]
+    /// Another replicator has taken over.
+    #[error("another replicator has taken over the target")]
     Displaced,
     /// The replicator has lost its Lease because the target's etcd has exceeded its quota.
     #[error(
@@ -125,6 +125,17 @@ pub enum Error {
     /// `coffer sync failover` has promoted the target.
     #[error("the target was promoted; to make it a Standby again, run `coffer sync pair`")]
     Promoted,
+}
+
+impl Error {
+    /// Whether a retry may succeed. API servers restart during a rotation, and other writers race with requests.
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Api(error) => matches!(error.code, 0 | 409 | 429 | 500..),
+            Self::Source(_) | Self::Target(_) => true,
+            _ => false,
+        }
+    }
 }
 
 /// One of the two stores of a [`Link`].

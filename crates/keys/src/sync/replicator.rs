@@ -88,6 +88,8 @@ pub(super) struct Progress {
     surveyed: Option<(Permit, Arc<Rules>)>,
     /// Whether this process has yet to store a checkpoint.
     starting: bool,
+    /// Whether `--accept-new-source` still applies, which ends with the first checkpoint of this process.
+    accepts_new_source: bool,
     /// The etcd keys that the user has allowed an unfinished full copy to overwrite or delete.
     approved: Approved,
     /// The rules of the last full copy: as they were given, and with those that the source had as a Standby.
@@ -183,25 +185,54 @@ impl Replicator {
     /// A copy that needs a person's approval ends it only at the start. Later, it waits and reports that as its
     /// [problem](Self::problem).
     pub async fn run(&self) -> Error {
-        match self.prepare().await {
-            Ok(start) => self.run_from(start).await,
+        match self.prepare(self.options.accept_new_source).await {
+            Ok(mut start) => self.run_from(&mut start).await,
             Err(error) => error,
         }
     }
 
+    /// Returns the state with which a term as the leader begins, and keeps it in `progress`. The state of an earlier term
+    /// is continued, unless another replicator has written since.
+    pub(super) async fn begin_term<'p>(
+        &self,
+        progress: &'p mut Option<Progress>,
+    ) -> Result<&'p mut Progress, Error> {
+        let Some(earlier) = progress else {
+            return Ok(progress.insert(self.prepare(self.options.accept_new_source).await?));
+        };
+
+        let owner = self.link.get(Side::Target, checkpoint::owner_key(&self.link)).await?;
+        let is_own = owner.as_ref().is_some_and(|owner| owner.value == self.options.identity);
+        if !is_own && matches!(checkpoint::lost_claim(owner.as_ref(), earlier.claim), Error::Displaced) {
+            *earlier = self.prepare(false).await?;
+        }
+        Ok(earlier)
+    }
+
+    /// Withdraws what only a leader knows, after its term has ended.
+    pub(super) fn step_down(&self) {
+        self.metrics.leader.set(&[], 0.0);
+        self.set_held(None);
+        self.metrics.problem(None);
+        let mut observed = self.observed.lock();
+        observed.problem = None;
+        observed.reachable = false;
+    }
+
     /// Checks that the stores form a pair and that a copy may start, and registers this process as the target's only
     /// writer. Returns the state for the first attempt.
-    pub(super) async fn prepare(&self) -> Result<Progress, Error> {
+    async fn prepare(&self, accepts_new_source: bool) -> Result<Progress, Error> {
         checkpoint::require_data(&self.link).await?;
         checkpoint::require_active(&self.link).await?;
 
         // A rejected start must not displace a replicator that works.
         let rules = self.given_rules();
-        let permit = self.survey(&rules, true, Approved::default()).await?;
+        let permit = self.survey(&rules, true, accepts_new_source, Approved::default()).await?;
         Ok(Progress {
             claim: self.claim().await?,
             surveyed: Some((permit, rules)),
             starting: true,
+            accepts_new_source,
             approved: Approved::default(),
             copied: None,
         })
@@ -214,15 +245,20 @@ impl Replicator {
     /// Finds out what a full copy would overwrite or delete, and returns the permission for it unless a person must
     /// approve it first.
     ///
-    /// `starting` is true until this process has stored a checkpoint. `earlier` is the approval of an interrupted copy.
-    async fn survey(&self, rules: &Rules, starting: bool, earlier: Approved) -> Result<Permit, Error> {
+    /// `starting` and `accepting` are as in [`Progress`]. `earlier` is the approval of an interrupted copy.
+    async fn survey(
+        &self,
+        rules: &Rules,
+        starting: bool,
+        accepting: bool,
+        earlier: Approved,
+    ) -> Result<Permit, Error> {
         let mut evidence = PairEvidence::read(&self.link, rules, self.options.drop_inherited_rules).await?;
         evidence.record_restore(&self.link).await?;
         if starting {
             evidence = evidence.compare_flags(&self.link).await?;
         }
 
-        let accepting = starting && self.options.accept_new_source;
         if let Some(cause) = evidence.rejected.clone().filter(|_| !accepting) {
             return Err(Error::NewSource(cause));
         }
@@ -235,7 +271,7 @@ impl Replicator {
     }
 
     /// Replicates, observes both sites and runs the periodic checks, until an error that retrying cannot fix.
-    pub(super) async fn run_from(&self, start: Progress) -> Error {
+    pub(super) async fn run_from(&self, start: &mut Progress) -> Error {
         self.metrics.leader.set(&[], 1.0);
         tokio::select! {
             error = self.supervise(start) => error,
@@ -245,7 +281,7 @@ impl Replicator {
     }
 
     /// Starts a new attempt after each failure of a store and each change of the rules, and returns any other error.
-    async fn supervise(&self, mut progress: Progress) -> Error {
+    async fn supervise(&self, progress: &mut Progress) -> Error {
         let clock = &self.link.clock;
         let mut changes = self.rules.subscribe();
         let mut backoff = 1;
@@ -253,7 +289,7 @@ impl Replicator {
             let rules = changes.borrow_and_update().clone();
             let began = clock.monotonic();
             let Err(error) = tokio::select! {
-                result = self.attempt(&rules, &mut progress) => result,
+                result = self.attempt(&rules, progress) => result,
                 _ = changes.changed() => continue,
             };
 
@@ -314,7 +350,10 @@ impl Replicator {
         // The first survey is outdated if the previous leader has written a checkpoint between it and the claim.
         let permit = match surveyed {
             Some((permit, given)) if given == *rules && permit.evidence().stored_at == stored_at => permit,
-            _ => self.survey(rules, progress.starting, progress.approved.clone()).await?,
+            _ => {
+                self.survey(rules, progress.starting, progress.accepts_new_source, progress.approved.clone())
+                    .await?
+            }
         };
         *self.refused.lock() = None;
         self.copy_and_watch(rules, &permit, progress).await
@@ -336,6 +375,7 @@ impl Replicator {
         progress.approved = permit.approval();
         let checkpoint = copy::begin(&writer, permit).await?;
         progress.starting = false;
+        progress.accepts_new_source = false;
         let checkpoint = copy::run(&writer, permit, checkpoint).await?;
         progress.copied = Some((rules.clone(), evidence.rules.clone()));
         progress.approved = Approved::default();

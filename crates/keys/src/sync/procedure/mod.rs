@@ -81,15 +81,6 @@ impl Stopped {
     fn refused(cause: impl Into<String>, advice: impl Into<String>) -> Self {
         Self::Refused { cause: cause.into(), advice: advice.into() }
     }
-
-    /// Whether a retry may succeed. API servers restart during a rotation, and other writers race with the steps.
-    fn is_transient(&self) -> bool {
-        match self {
-            Self::Failed(Error::Api(error)) => matches!(error.code, 0 | 409 | 429 | 500..),
-            Self::Failed(Error::Source(_) | Error::Target(_)) => true,
-            _ => false,
-        }
-    }
 }
 
 impl From<coffer_runtime::api::ApiError> for Stopped {
@@ -194,7 +185,7 @@ impl<'a> Run<'a> {
             match self.round(procedure, at).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(error) if at.step.is_some() && error.is_transient() => {
+                Err(Stopped::Failed(error)) if at.step.is_some() && error.is_transient() => {
                     at.obstacle = Some(error.to_string())
                 }
                 Err(error) => return Err(error),

@@ -48,6 +48,23 @@ impl Clock for ExpiringCheck {
     }
 }
 
+/// The system's clock at thirty times its speed, on which a Lease expires in half a second.
+struct Fast(SystemClock);
+
+impl Clock for Fast {
+    fn now(&self) -> Timestamp {
+        self.0.now()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic() * 30
+    }
+
+    fn sleep(&self, duration: Duration) -> Sleep {
+        self.0.sleep(duration / 30)
+    }
+}
+
 /// A stored value that the KMS v2 provider `shared` has encrypted under this key ID.
 fn under_kms_key(key_id: &str) -> Vec<u8> {
     let object = EncryptedObject {
@@ -169,6 +186,42 @@ async fn a_standby_that_reads_only_with_cached_data_keys_is_promoted_only_withou
 
         let (result, notes) = fail_over(unplanned(&apis).await).await;
         assert!(result.is_ok() && notes.contains(DOWN) == (shown == DOWN), "{result:?} {notes}");
+    }
+}
+
+#[tokio::test]
+async fn a_replicator_that_misses_a_renewal_stops_copying_and_continues_in_its_next_term() {
+    const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror";
+    let (mut pair, apis) = established().await;
+    pair.options.poll_interval *= 30;
+    let registry = Registry::default();
+    let link = Link { clock: Arc::new(Fast(SystemClock::new())), ..pair.link() };
+    let replicator = Replicator::new(link, pair.rules.clone(), pair.options.clone(), &registry);
+    let standby = Standby { replicator: &replicator, api: apis.standby.api(), active: None };
+    let has = async |name: &str| pair.target.names("roles/shop/").await.iter().any(|it| it == name);
+
+    let events = async {
+        // In the second outage, another replicator leads for a while.
+        for (name, other_leader) in [("first", None), ("second", Some("other"))] {
+            until("the leader", async || registry.render().contains("coffer_sync_leader 1")).await;
+            apis.standby.put(LEASE, json!(503));
+            until("the end of the term", async || registry.render().contains("coffer_sync_leader 0")).await;
+            if let Some(identity) = other_leader {
+                let value = SharedValue(identity.into());
+                pair.target
+                    .write(vec![Op::Put { key: "coffer-sync/registry/owner".into(), value, lease: 0 }])
+                    .await;
+            }
+            pair.source.put(&format!("roles/shop/{name}"), "1").await;
+            assert!(!has(name).await);
+
+            apis.standby.remove(LEASE);
+            until("the change", async || has(name).await).await;
+        }
+    };
+    tokio::select! {
+        result = Box::pin(standby.run(CancellationToken::new())) => panic!("{result:?}"),
+        () = events => {}
     }
 }
 

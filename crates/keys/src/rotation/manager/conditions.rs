@@ -71,7 +71,8 @@ pub(super) fn of_local_keys(
 
     if observed.derivation.root.is_some() {
         let newest = || observed.derivation.bundles.last()?.key.as_ref().err().cloned();
-        findings.push(("Derived", root_problem(observed).or_else(newest).map(Finding::from)));
+        let problem = root_problem(observed).or_else(newest).or_else(|| target_problem(view));
+        findings.push(("Derived", problem.map(Finding::from)));
         findings.push(("ApprovalDelaySufficient", approval_delay_sufficient(observed, view)));
     }
 
@@ -214,8 +215,19 @@ pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
     }
 
     let Problem { reason, message } = observed.derivation.bundles.last()?.key.as_ref().err()?;
-    let advice = "put that root back, or keep this one with: coffer keys init --dimension NEW";
+    let advice = match observed.role {
+        Role::Active => "put that root back, or keep this one with: coffer keys init --dimension NEW",
+        Role::Standby => {
+            "delete this site's root Secret, and run coffer keys root create with the Active's file"
+        }
+    };
     (*reason == "KeyCheckMismatch").then(|| Problem::new(reason, format!("{message}; {advice}")))
+}
+
+/// Returns why the seed bundle for which the current rotation waits yields no key. A newer bundle may be valid.
+fn target_problem(view: &View<'_>) -> Option<Problem> {
+    let target = view.state.target.as_ref().filter(|target| target.key.is_none())?;
+    view.bundles.iter().find(|bundle| bundle.revision == target.revision)?.key.clone().err()
 }
 
 /// Reports agents whose reports are too old for a rotation to start.

@@ -199,3 +199,49 @@ async fn an_agent_whose_server_cannot_decrypt_the_key_secrets_says_how_to_go_on(
         assert!(message.contains("history file") && message.contains("kubeconfig"), "{message}");
     }
 }
+
+/// A site with a root, whose seed bundles have these revisions and fields.
+fn with_bundles(bundles: &[(u64, &str, Json)]) -> FakeApi {
+    let mut fake = site();
+    let root = json!({"data": {"root-key": format!("{}=", "A".repeat(43))}});
+    *fake.page(&format!("{SECRETS}/etcd-derivation-root")) = root;
+    let bundle = |(revision, seed, annotations): &(u64, &str, Json)| {
+        json!({
+            "metadata": {"name": format!("rev-{revision}"), "annotations": annotations},
+            "spec": {"revision": revision, "seed": seed, "replicationGroupID": "g"},
+        })
+    };
+    let list = fake.page("/apis/cluster.alauda.io/v1alpha1/etcdkeyseedbundles");
+    list["items"] = bundles.iter().map(bundle).collect();
+    fake
+}
+
+/// The condition from which the agents take the state `UpdateFailed`.
+async fn derived(fake: &FakeApi) -> Json {
+    let status = manager_status(fake).await;
+    let mut conditions = status["conditions"].as_array().expect("conditions").iter();
+    conditions.find(|condition| condition["type"] == "Derived").expect("the condition").clone()
+}
+
+#[tokio::test]
+async fn an_invalid_seed_fails_the_derivation_while_a_rotation_waits_for_it() {
+    for (target, reason) in [(3, "SeedInvalid"), (4, "AsExpected")] {
+        let mut fake = with_bundles(&[(3, "abcd", Json::Null), (4, &"ab".repeat(32), Json::Null)]);
+        let rotation = &mut fake.page(CONFIG)["status"]["rotation"];
+        (rotation["role"], rotation["target"]) = ("Active".into(), json!({"revision": target}));
+        assert_eq!(derived(&fake).await["reason"], reason);
+    }
+}
+
+#[tokio::test]
+async fn only_the_active_is_advised_to_keep_another_root() {
+    for (is_standby, advice) in [(false, "--dimension NEW"), (true, "with the Active's file")] {
+        let mut fake =
+            with_bundles(&[(3, &"ab".repeat(32), json!({"coffer.dev/root-check-value": "other"}))]);
+        if is_standby {
+            *fake.page("/api/v1/namespaces/kube-public/configmaps/etcd-sync") = json!({"metadata": {}});
+        }
+        let message = derived(&fake).await["message"].take();
+        assert!(message.as_str().is_some_and(|message| message.ends_with(advice)), "{message}");
+    }
+}

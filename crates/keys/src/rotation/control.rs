@@ -13,6 +13,7 @@ use serde_json::{Value as Json, json};
 pub use super::effects::effects;
 pub use super::machine::Request;
 
+use super::encryption_probe::Encrypts;
 use super::kinds::{self, BUNDLES, CONFIG_NAME, CONFIGS, CRDS, DEFINITIONS, PAUSE, REQUEST, STATES, text};
 use super::role::{self, Role};
 use super::spec::{LOCAL_KEYS_MANAGED, Spec};
@@ -69,13 +70,19 @@ pub async fn unserved(api: &Api, resources: &[String]) -> Result<Vec<String>, Er
     Ok(names)
 }
 
-/// Merges `changes` into `target`: objects field by field, and any other value by replacing it.
+/// Merges `changes` into `target`: objects field by field, and any other value by replacing it. A null removes its
+/// field, as in a merge patch.
 fn merge(target: &mut Json, changes: &Json) {
-    match changes {
-        Json::Object(fields) if target.is_object() => {
-            fields.iter().for_each(|(name, value)| merge(&mut target[name], value))
+    match (target, changes) {
+        (Json::Object(target), Json::Object(fields)) => {
+            for (name, value) in fields {
+                match value {
+                    Json::Null => drop(target.remove(name)),
+                    value => merge(target.entry(name).or_insert(Json::Null), value),
+                }
+            }
         }
-        value => *target = value.clone(),
+        (target, value) => *target = value.clone(),
     }
 }
 
@@ -121,8 +128,10 @@ pub async fn read_root(api: &Api, name: &str) -> Result<Option<SecretBytes>, Err
 }
 
 /// Stores the root secret from which keys are derived in a new Secret. An existing one is never replaced.
+///
+/// Fails with [`Error::Unencrypted`] unless the server encrypts a test Secret first.
 pub async fn create_root(api: &Api, name: &str, root: &SecretBytes) -> Result<(), Error> {
-    Ok(material::create_root(api, name, root).await?)
+    Ok(material::create_root(api, name, root, Encrypts::prove(api).await?).await?)
 }
 
 /// Requests a key rotation or a rollback from the manager, and returns the request's ID. It replaces a request that the

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::Error;
+use super::encryption_probe::Encrypts;
 use super::file::KeyFile;
 use super::kinds::{self, BUNDLES, NAMESPACE, annotation, text};
 use super::layout::KeyId;
@@ -47,7 +48,12 @@ pub(super) async fn read_root(api: &Api, name: &str) -> Result<Result<SecretByte
     })
 }
 
-pub(super) async fn create_root(api: &Api, name: &str, root: &SecretBytes) -> Result<(), ApiError> {
+pub(super) async fn create_root(
+    api: &Api,
+    name: &str,
+    root: &SecretBytes,
+    _: Encrypts,
+) -> Result<(), ApiError> {
     let body = json!({"metadata": {"name": name}, "immutable": true, "data": {ROOT_DATA_KEY: STANDARD.encode(root.expose())}});
     kinds::create(api, &SECRETS, body).await.map_err(|error| redact(error, name))
 }

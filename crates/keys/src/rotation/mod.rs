@@ -33,6 +33,7 @@ pub mod control;
 mod deadline;
 pub mod doctor;
 mod effects;
+mod encryption_probe;
 pub mod export;
 pub mod file;
 mod identity;

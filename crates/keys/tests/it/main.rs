@@ -8,6 +8,8 @@ mod inspect;
 mod migrate;
 mod plugin;
 mod recover;
+mod residue;
+mod root;
 mod rotation;
 mod snapshot;
 mod sync;

@@ -62,6 +62,7 @@ impl<'a> Cluster<'a> {
                 Error::NotConfigured => Failure::problem(&error).next(
                     "set it up with: coffer keys init; on coffer up with --escrow-recipient, run: coffer keys rotate --wait",
                 ),
+                Error::Unencrypted => Failure::problem(&error).next(Error::ENCRYPT_FIRST),
                 Error::Api(cause) if matches!(cause.code, 0 | 429 | 500..) => unreachable.next(CHECK_SERVER),
                 Error::Api(cause) if cause.code == 401 => unreachable.next(CHECK_CREDENTIALS),
                 Error::Api(cause) if cause.code == 403 => unreachable.status(cause.code),

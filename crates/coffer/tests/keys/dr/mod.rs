@@ -66,15 +66,25 @@ fn assert_short_delay_is_reported(book: &mut Runbook) {
     assert!(code == 1 && shown, "{output}");
 }
 
+fn approval_delay(book: &mut Runbook, site: &str) -> String {
+    book.ok(&format!(
+        "kubectl --kubeconfig {site} get eec/default -ojsonpath={{.spec.deterministic.approvalDelay}}"
+    ))
+}
+
 fn fail_over(book: &mut Runbook, workloads: Option<&Workloads>) {
     if let Some(workloads) = workloads {
         workloads.assert_standby_is_harmless(book);
     }
+    let delay = approval_delay(book, "$STANDBY");
     book.follow("Fail over");
+    assert_eq!(approval_delay(book, "$STANDBY"), delay);
     procedures::assert_failover_is_final(book);
     let (code, output) = book.run("coffer sync run $SITES");
     assert!(code == 1 && output.contains("the target was promoted"), "{output}");
     book.swap_roles();
+    // The new Active has no Standby, and would wait for its approval delay.
+    book.ok("coffer keys init --kubeconfig $ACTIVE --approval-delay 0s");
     if let Some(workloads) = workloads {
         workloads.assert_active_runs_them(book);
     }
@@ -118,6 +128,7 @@ fn join_two_actives(book: &mut Runbook) {
     const WAIT: &str = "kubectl --kubeconfig $STANDBY wait eec/default --timeout=10m --for";
     book.ok(&format!("{} --force", section("If the Active is lost")[0]));
     book.swap_roles();
+    book.ok("coffer keys init --kubeconfig $ACTIVE --approval-delay 0s");
     let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
     book.ok("coffer keys rotate --kubeconfig $STANDBY --emergency");
     book.follow("Rotate");
@@ -161,6 +172,7 @@ mod long {
         let workloads = workloads.as_ref();
         procedures::assert_mistakes_and_dry_runs_change_nothing(book);
         book.follow("Pair");
+        assert_eq!(approval_delay(book, "$ACTIVE"), "30m");
         let root = book.active.secret(ROOT, "root-key");
         let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
 
@@ -193,6 +205,9 @@ mod long {
             workloads.assert_standby_is_harmless(book);
         }
         eprintln!("{writes} writes and {:?} complete lists, without a failure", readers.map(Client::finish));
+        for site in [&book.active, &book.standby] {
+            site.assert_never_stored(&root);
+        }
         book.assert_no_key_was_shown(&root);
     }
 

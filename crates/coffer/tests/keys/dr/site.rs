@@ -160,6 +160,23 @@ impl Site {
         STANDARD.decode(self.kubectl.ok(&["-nkube-system", "get", "secret", name, &path])).expect("base64")
     }
 
+    /// Asserts that no file of etcd has these bytes, which includes its history, free pages and write-ahead log.
+    pub(super) fn assert_never_stored(&self, bytes: &[u8]) {
+        let pattern = String::from_iter(bytes.iter().map(|byte| format!("\\x{byte:02x}")));
+        let pattern = regex::bytes::Regex::new(&format!("(?-u){pattern}")).expect("a pattern");
+        let mut waiting = vec![self.etcd.directory().to_owned()];
+        let mut logs = 0;
+        while let Some(path) = waiting.pop() {
+            if let Ok(entries) = std::fs::read_dir(&path) {
+                waiting.extend(entries.map(|entry| entry.expect("an entry").path()));
+            } else if let Ok(content) = std::fs::read(&path) {
+                logs += usize::from(path.extension().is_some_and(|extension| extension == "wal"));
+                assert!(!pattern.is_match(&content), "{} has the bytes", path.display());
+            }
+        }
+        assert!(0 < logs, "etcd's write-ahead log was not searched");
+    }
+
     /// The revision of the write key.
     pub(super) fn revision(&self) -> u32 {
         self.kubectl.ok(&["get", "eec/default", "-ojsonpath={.status.revision}"]).parse().expect("a number")

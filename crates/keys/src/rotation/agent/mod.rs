@@ -22,8 +22,8 @@ use serde_json::json;
 
 pub use decide::{Layout, Orders, Scrape};
 pub use disk::{NodeFile, create_private};
-pub(super) use proof::shows_kms;
 pub use proof::{Metrics, Proof};
+pub(super) use proof::{SecretWrites, shows_kms};
 
 pub use super::status::NodeStatus;
 pub use crate::key_file::disk::read_bounded;

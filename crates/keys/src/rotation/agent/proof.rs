@@ -94,6 +94,34 @@ impl Metrics {
     }
 }
 
+/// How many Secrets a server has stored since its start. A server without a configuration counts none.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::rotation) struct SecretWrites {
+    pub(in crate::rotation) encrypted: u64,
+    pub(in crate::rotation) plaintext: u64,
+}
+
+impl SecretWrites {
+    /// Reads the counts from the text format of Prometheus. Older servers do not name the resource: all their
+    /// encryptions count, and none of their plaintext, which may be of a resource that a rule exempts.
+    pub(in crate::rotation) fn parse(metrics: &str) -> Self {
+        let mut writes = Self::default();
+        for sample in samples(metrics, TRANSFORMATIONS) {
+            if (label(sample, "transformation_type"), label(sample, "status")) != ("to_storage", "OK") {
+                continue;
+            }
+            let count = value(sample).unwrap_or_default() as u64;
+            // An encryption is also counted under the name of its key, which is ignored.
+            match (label(sample, "resource"), label(sample, "transformer_prefix")) {
+                ("secrets" | "", prefix) if prefix.starts_with("k8s:enc:") => writes.encrypted += count,
+                ("secrets", "" | "identity") => writes.plaintext += count,
+                _ => {}
+            }
+        }
+        writes
+    }
+}
+
 /// Whether the server of `metrics` has encrypted or decrypted a value with a KMS plugin.
 pub(in crate::rotation) fn shows_kms(metrics: &str) -> bool {
     samples(metrics, TRANSFORMATIONS)

@@ -227,7 +227,7 @@ async fn config(api: &Api, clock: &dyn Clock) -> Result<Option<Config>, ApiError
         }
         Err(Error::NotConfigured) => Ok(None),
         Err(Error::Api(error)) => Err(error),
-        Err(Error::Rejected(cause)) => Err(ApiError::unreachable(cause)),
+        Err(error) => Err(ApiError::unreachable(error.to_string())),
     }
 }
 

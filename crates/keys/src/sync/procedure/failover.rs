@@ -17,7 +17,7 @@ use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
 use crate::kms_health;
 use crate::pair::{DATA_KEY, MarkerStatus, Reason};
-use crate::rotation::{ActivationPolicy, control};
+use crate::rotation::{self, ActivationPolicy, control};
 use crate::sync::promotion::Promotion;
 use crate::sync::readability::{self, Readability};
 use crate::sync::{KeyProof, Link, Rules};
@@ -136,8 +136,11 @@ impl Failover {
         let api = &self.standby.api;
         let settings = self.standby.report().await?.and_then(|report| report.deterministic);
         if settings.is_some_and(|settings| settings.activation_policy != ActivationPolicy::Manual) {
-            let spec =
-                json!({"deterministic": {"activationPolicy": "timed-approval", "approvalDelay": "0s"}});
+            let mut spec = json!({"deterministic": {"activationPolicy": ActivationPolicy::Timed}});
+            // Only timed approval needs a delay below the rotation's interval. A longer one gives way to the default.
+            if matches!(control::preview(api, &spec).await, Err(rotation::Error::Rejected(_))) {
+                spec["deterministic"]["approvalDelay"] = serde_json::Value::Null;
+            }
             control::configure(api, &*self.clock, &spec).await?;
         }
         Ok(pause::end(api).await?)

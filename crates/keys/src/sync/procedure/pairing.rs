@@ -19,7 +19,7 @@ use crate::rotation::ActivationPolicy;
 use crate::rotation::agent::create_private;
 use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
-use crate::rotation::{ROOT_SECRET, control, generate};
+use crate::rotation::{self, ROOT_SECRET, control, generate};
 use crate::sync::promotion::Promotion;
 use crate::sync::{Link, Options, Plan, Rules, load_rules, plan, readability};
 
@@ -34,6 +34,9 @@ const REQUIRED: [Subject; 8] = [
     Subject::Replicator,
     Subject::StandbyReport,
 ];
+
+/// The approval delay of the Active until the pairing is complete.
+const FIRST_KEY_DELAY: &str = "0s";
 
 /// The user's choices for a pair.
 #[derive(Default)]
@@ -160,6 +163,17 @@ impl<'a> Pairing<'a> {
         Ok(())
     }
 
+    /// Stores the root secret for key derivation on one site, unless that would store it in plaintext.
+    async fn install_root(&self, role: Role) -> Result<(), Stopped> {
+        let Some(root) = &self.root else { return Ok(()) };
+        match control::create_root(&self.site(role).api, &self.root_secret, root).await {
+            Err(error @ rotation::Error::Unencrypted) => {
+                Err(Stopped::refused(format!("on the {role:?}, {error}"), rotation::Error::ENCRYPT_FIRST))
+            }
+            result => Ok(result?),
+        }
+    }
+
     /// Sets up derived keys on one site, with the group, dimension and root Secret of the other site if that has them.
     async fn configure(&self, role: Role) -> Result<(), Stopped> {
         let site = self.site(role);
@@ -178,9 +192,9 @@ impl<'a> Pairing<'a> {
             (None, None) => json!({"replicationGroupID": self.active.uid().await?}),
         };
         if role == Role::Active {
-            // No Standby can report before the first derived key.
+            // No Standby can report before the first derived key. `finish` takes both settings back.
             spec["deterministic"]["activationPolicy"] = json!("timed-approval");
-            spec["deterministic"]["approvalDelay"] = json!("0s");
+            spec["deterministic"]["approvalDelay"] = json!(FIRST_KEY_DELAY);
         }
         if let Some(other) = other.filter(|_| role == Role::Standby)
             && site.report().await?.is_none()
@@ -312,9 +326,17 @@ impl<'a> Pairing<'a> {
     /// Makes the Active wait for the Standby before it uses a new key, and records that the pairing is complete.
     async fn finish(&self) -> Result<(), Stopped> {
         let settings = self.active.report().await?.and_then(|report| report.deterministic);
+        let mut changes = serde_json::Map::new();
         if settings.is_some_and(|settings| settings.activation_policy == ActivationPolicy::Timed) {
-            let spec = json!({"deterministic": {"activationPolicy": "ready-approval"}});
-            control::configure(&self.active.api, &*self.link.clock, &spec).await?;
+            changes.insert("activationPolicy".to_owned(), json!(ActivationPolicy::Ready));
+        }
+        if pause::config(&self.active.api).await?["spec"]["deterministic"]["approvalDelay"] == FIRST_KEY_DELAY
+        {
+            changes.insert("approvalDelay".to_owned(), Json::Null);
+        }
+        if !changes.is_empty() {
+            control::configure(&self.active.api, &*self.link.clock, &json!({"deterministic": changes}))
+                .await?;
         }
 
         // Once this record is gone, a failover to this Active is rejected instead of passing as a repeated command.
@@ -432,11 +454,7 @@ impl Procedure for Pairing<'_> {
             Step::Withdraw => self.standby.delete(&Promotion::key(), "").await?,
             Step::EndPause => pause::end(&self.active.api).await?,
             Step::SaveRoot => self.save_root()?,
-            Step::InstallRoot(role) => {
-                if let Some(root) = &self.root {
-                    control::create_root(&self.site(*role).api, &self.root_secret, root).await?;
-                }
-            }
+            Step::InstallRoot(role) => self.install_root(*role).await?,
             Step::Configure(role) => self.configure(*role).await?,
             Step::AwaitServices(role) | Step::AwaitRole(role) => return self.site(*role).activity().await,
             Step::AwaitDerivedKey => return self.active.activity().await,

@@ -4,8 +4,8 @@
 //! served for as long as a pod refers to it, even while its watch is broken.
 //!
 //! Under `Watch`, the kubelet sends only the watch, and none for an immutable object. The node also sends one GET
-//! of each object's metadata per `syncFrequency`, however many pods use it, to notice a missed event or an immutable
-//! object that was created again.
+//! of each object's metadata per `syncFrequency`, however many pods use it, to notice a missed event. For an immutable
+//! object, which can only be deleted and created again, it sends a tenth as many.
 
 mod fetch;
 pub mod table;
@@ -35,6 +35,9 @@ use table::{Action, Event, Key, Kind, Object};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many objects' versions are requested at once in the periodic check for lost watch events.
 const CONCURRENT_CHECKS: usize = 8;
+/// An object whose watch has ended because it is immutable is checked in one of this many periods. Users make objects
+/// immutable to spare the API server, and a new pod reads the current value anyway.
+const IMMUTABLE_PERIODS: u32 = 10;
 
 /// Why the manager cannot provide an object. The messages begin like the kubelet's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -132,6 +135,8 @@ struct Entry {
     stop: Option<CancellationToken>,
     /// Whether a request for the object's version is in flight.
     checking: bool,
+    /// The number of periodic checks that have left the object out since the last one, because it is immutable.
+    skipped_checks: u32,
     /// When the object was last read with a GET, in monotonic time.
     fetched: Option<Duration>,
     /// Held during a GET, so that responses are applied in order.
@@ -211,11 +216,15 @@ impl ObjectManager {
     }
 
     /// Marks an object as being compared with the server's version, and returns the token that ends its watch. Returns
-    /// `None` unless objects are watched, this one has had its first response, and no comparison is under way.
+    /// `None` unless objects are watched, this one has had its first response and is due, and no comparison is under way.
     fn begin_check(&self, key: &Key) -> Option<CancellationToken> {
         let mut state = self.0.state.lock();
         let entry = state.objects.get_mut(key)?;
         if self.0.strategy != Strategy::Watch || !entry.object.synced || entry.checking {
+            return None;
+        }
+        if entry.object.frozen && entry.skipped_checks + 1 < IMMUTABLE_PERIODS {
+            entry.skipped_checks += 1;
             return None;
         }
         entry.checking = true;
@@ -233,6 +242,10 @@ impl ObjectManager {
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(&key) else { return };
         entry.checking = false;
+        // A check that has failed is repeated in the next period.
+        if found.is_some() {
+            entry.skipped_checks = 0;
+        }
         let known = entry.value.as_ref().map(|value| (value.uid.clone(), value.resource_version.clone()));
         // If `stop` was cancelled, any newer watch has begun with its own list, and needs no restart.
         if found.is_some_and(|found| found != known) && !stop.is_cancelled() {
@@ -278,6 +291,7 @@ impl ObjectManager {
             failure: None,
             stop: None,
             checking: false,
+            skipped_checks: 0,
             fetched: None,
             fetching: Arc::default(),
         });

@@ -117,16 +117,45 @@ fn a_pass_repairs_files_and_is_silent_when_nothing_is_wrong() {
     });
 }
 
-/// An immutable Secret is checked too, since it can be deleted and created again. A check that hangs delays no update.
+/// An immutable Secret is checked too, since it can be deleted and created again.
 #[test]
-fn a_pass_checks_immutable_secrets_and_a_hanging_check_delays_nothing() {
+fn an_immutable_secret_is_checked_in_every_tenth_pass() {
     in_order(async {
         let world = World::new();
-        let metadata = json!({"namespace": "ns", "name": "db", "uid": "u"});
-        world.api.put_verbatim(
-            "secrets",
-            json!({"metadata": metadata, "immutable": true, "data": {"password": "eA=="}}),
-        );
+        let put = |uid: &str, encoded: &str| {
+            let metadata = json!({"namespace": "ns", "name": "db", "uid": uid});
+            world
+                .api
+                .put_verbatim("secrets", json!({"metadata": metadata, "immutable": true, "data": {"k": encoded}}));
+        };
+        put("first", "b25l");
+        world.secret("mutable", &[("k", "one")]);
+        world.pod("fixed", with_volume("db"));
+        world.pod("web", with_volume("mutable"));
+        let node = world.start();
+        world
+            .until("the reports", || ["fixed", "web"].iter().all(|pod| !world.consumers(pod).is_empty()))
+            .await;
+        world.settle().await;
+
+        put("second", "dHdv");
+        let passes = || world.api.requests("GET /api/v1/namespaces/ns/secrets/mutable").len();
+        let (first_pass, at_start) = (passes(), world.api.requests(VERSION_REQUEST).len());
+        while passes() < first_pass + 10 {
+            assert_eq!(world.api.requests(VERSION_REQUEST).len(), at_start);
+            world.pass(EARLIEST / 2).await;
+            world.settle().await;
+        }
+        world.until("the new file", || world.file("fixed", "v", "k").as_deref() == Some("two")).await;
+        node.end().await;
+    });
+}
+
+#[test]
+fn a_hanging_check_delays_no_update() {
+    in_order(async {
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
         world.secret("slow", &[("password", "one")]);
         world.pod("fixed", with_volume("db"));
         world.pod("web", with_volume("slow"));

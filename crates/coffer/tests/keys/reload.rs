@@ -243,7 +243,8 @@ fn test_encryption_config_hot_reload_file_polling() {
         ("move-file", ConfigFile::move_into_place),
     ];
     for (number, (name, change)) in (1..).zip(ways) {
-        let good = secrets(&[number, 0]);
+        // The earlier keys stay, because Secrets are stored under them.
+        let good = secrets(&Vec::from_iter((0..=number).rev()));
         // A truncated file is reported, and the previous keys stay in use.
         change(&file, &good[..good.len() - 60]);
         let detail = || kubectl.run(&["get", "--raw", "/readyz?verbose"]).stdout;

@@ -181,7 +181,8 @@ fn damaged_values_and_wrong_keys_tell_no_marked_value() {
     std::fs::write(&config, key(1)).expect("written");
     let etcd = Etcd::start();
     let pki = Pki::create(&directory.path().join("pki"));
-    let options = ApiserverOptions { encryption: Some(&config), ..ApiserverOptions::default() };
+    // Only a server that reloads its file starts with keys that decrypt no Secret.
+    let options = ApiserverOptions { encryption: Some(&config), reload: true, ..ApiserverOptions::default() };
     let mut coffer = Coffer::apiserver(loud, &etcd, &pki, &options);
     let api = Api::new(coffer.kubeconfig());
     for name in ["kept", "flipped", "cut", "plain"] {

@@ -39,7 +39,7 @@ use crate::api::kinds::Kinds;
 use crate::context::caches::Caches;
 use crate::context::reliant::ReliantObjects;
 use crate::context::view::{Settings, View};
-use crate::crd::store_fields::StoreFields;
+use crate::crd::field_holds::FieldHolds;
 use crate::crd::unknown_fields::UnknownFields;
 use crate::credential::holders::Rotations;
 use crate::store;
@@ -200,8 +200,8 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>) -> 
     resolver.requires_ready_stores = config.enable_flood_gate;
     resolver.pod_token = true;
     resolver.trusted_namespaces = config.trusted_namespaces.clone();
-    let store_fields = Arc::new(StoreFields::new(api.clone(), config.clock.clone()));
-    resolver.write_check = Some(store_fields.clone());
+    let field_holds = Arc::new(FieldHolds::new(api.clone(), config.clock.clone()));
+    resolver.store_guard = Some(field_holds.clone());
 
     // Collect the settings of the controllers. An empty `config.namespace` means that the operator serves all
     // namespaces.
@@ -244,7 +244,7 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>) -> 
         settings,
         kinds: Kinds::default(),
         reliant_objects: ReliantObjects::default(),
-        unknown_fields: UnknownFields::new(store_fields),
+        unknown_fields: UnknownFields::new(field_holds),
         name_warnings: Default::default(),
     }
 }

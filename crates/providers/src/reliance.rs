@@ -152,7 +152,7 @@ fn infisical(auth: &Json) -> Option<&'static str> {
         ("awsAuthCredentials", true),
     ];
     let (method, uses_identity) = methods.into_iter().find(|(method, _)| !auth[method].is_null())?;
-    uses_identity.then_some(method)
+    (uses_identity && lacks(&auth[method], &["serviceAccountRef"])).then_some(method)
 }
 
 /// Whether the spec's `field` really makes a login use the operator's own identity. For two fields, that depends on a
@@ -161,8 +161,7 @@ async fn selects_identity(field: &str, spec: &Json, context: &ProviderContext) -
     let reference = field.split('.').fold(spec, |it, name| &it[name]);
     match field {
         ACCESS_TYPE => Some(match context.secret_text(&parse(reference, field).ok()?).await.ok()?.expose() {
-            b"aws_iam" | b"gcp" => true,
-            b"azure_ad" => lacks(&spec["authSecretRef"], &["serviceAccountRef"]),
+            b"aws_iam" | b"azure_ad" | b"gcp" => lacks(&spec["authSecretRef"], &["serviceAccountRef"]),
             _ => false,
         }),
         CREDENTIAL_CONFIG => {

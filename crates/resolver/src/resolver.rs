@@ -11,7 +11,7 @@ use coffer_types::time::Clock;
 
 use crate::stores::access::Credentials;
 use crate::stores::reads::Reads;
-use crate::stores::{Connections, WriteCheck};
+use crate::stores::{Connections, StoreGuard};
 use crate::{Lookup, TrustedNamespaces};
 
 /// The settings of a [`Resolver`].
@@ -39,8 +39,8 @@ pub struct Config {
     pub pod_token: bool,
     /// The namespaces whose stores and generators may use the pod's token, and the cloud identity in `ambient`.
     pub trusted_namespaces: TrustedNamespaces,
-    /// Decides whether a store may be written. It runs whenever a writer is obtained.
-    pub write_check: Option<Arc<dyn WriteCheck>>,
+    /// Runs before each login to a store, and whenever a writer is obtained.
+    pub store_guard: Option<Arc<dyn StoreGuard>>,
 }
 
 impl Config {
@@ -58,7 +58,7 @@ impl Config {
             requires_ready_stores: false,
             pod_token: false,
             trusted_namespaces: TrustedNamespaces::default(),
-            write_check: None,
+            store_guard: None,
         }
     }
 }

@@ -26,7 +26,7 @@ impl View {
             let spec = self.without_added_providers(object.spec.clone());
             paths = Vec::from_iter(fields.unknown(&spec));
             if !paths.is_empty() {
-                seen.stores.specs.lock().insert(reference(resource, object), spec);
+                seen.holds.specs.lock().insert(reference(resource, object), spec);
             }
         }
         if paths.is_empty() {

@@ -11,11 +11,11 @@
 //! `conversionStrategy`, `decodingStrategy` and `metadataPolicy`. Objects stored as v1beta1 remain readable when that
 //! version is not served.
 
+pub(crate) mod field_holds;
 pub(crate) mod field_warnings;
 pub(crate) mod fields;
 #[cfg(all(test, feature = "peers"))]
 mod generate;
-pub(crate) mod store_fields;
 pub(crate) mod unknown_fields;
 mod widen;
 

@@ -8,26 +8,26 @@ use coffer_runtime::api::Resource;
 use coffer_runtime::events::Recorder;
 use parking_lot::Mutex;
 
-use super::store_fields::StoreFields;
+use super::field_holds::FieldHolds;
 
 /// The unknown fields of each object that has been read.
 pub(crate) struct UnknownFields {
     /// Records the warning events. It is `None` in `coffer operator plan`.
     pub(crate) recorder: Option<Recorder>,
-    pub(crate) stores: Arc<StoreFields>,
+    pub(crate) holds: Arc<FieldHolds>,
     paths: Mutex<BTreeMap<ObjectRef, Vec<String>>>,
 }
 
 impl UnknownFields {
-    pub(crate) fn new(stores: Arc<StoreFields>) -> Self {
-        Self { recorder: None, stores, paths: Mutex::default() }
+    pub(crate) fn new(holds: Arc<FieldHolds>) -> Self {
+        Self { recorder: None, holds, paths: Mutex::default() }
     }
 
     /// Stops listing those unknown fields of stores that merely have their default in the installed CRD.
     pub(crate) async fn forget_defaults(&self) {
-        let stores = Vec::from_iter(self.stores.specs.lock().keys().cloned());
+        let stores = Vec::from_iter(self.holds.specs.lock().keys().cloned());
         for store in stores {
-            match self.stores.hold(&store).await {
+            match self.holds.of_writes(&store).await {
                 Some(hold) => self.paths.lock().insert(store, Vec::from_iter(hold.paths)),
                 None => self.paths.lock().remove(&store),
             };
@@ -54,7 +54,7 @@ impl UnknownFields {
         if !paths.is_empty() {
             let name = reference(resource, object);
             paths.remove(&name);
-            self.stores.specs.lock().remove(&name);
+            self.holds.specs.lock().remove(&name);
         }
     }
 }

@@ -19,6 +19,7 @@ use serde_json::{Value as Json, json};
 pub(crate) use self::entries::{Generators, resolve_all};
 use self::settings::{Manifest, Settings};
 use crate::context::view::View;
+use crate::crd::unknown_fields;
 
 pub(crate) const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
@@ -229,6 +230,10 @@ async fn read_manifest(
         }
         Ok(Some(object)) if object.metadata.name.is_some() => {
             view.note_unknown_fields(resource, &object);
+            let name = unknown_fields::reference(resource, &object);
+            if let Some(hold) = view.unknown_fields.holds.of_login(resource, &name, &object.spec).await {
+                return Err(Unresolved::Failed(hold.to_string()));
+            }
             if resource.namespaced && !is_local(resource.kind) {
                 let uid = object.metadata.uid.as_deref().unwrap_or_default();
                 let about = crate::api::object::reference(resource, key, uid);

@@ -1,4 +1,4 @@
-//! Pushes through a store that has a field of a newer ESO, with the real webhook provider.
+//! Logins and pushes through a store that has a field of a newer ESO, with the real webhook provider.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use serde_json::{Value as Json, json};
 
 use crate::push_world::{PUSHES, push_secret, source_key};
 use crate::world::{
-    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, rehearse, remote_key, seconds,
+    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, generated, rehearse, remote_key,
+    seconds,
 };
 
 /// The simulated API server parses the path of the OpenAPI document as the object `v1` of this resource.
@@ -141,5 +142,57 @@ async fn a_push_waits_until_the_defaults_can_be_read() {
     install_schema(&world, json!({"default": "Old"}));
     world.pass(seconds(80)).await;
     assert_eq!(endpoint.0.lock().as_deref(), Some("1"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn an_unknown_field_holds_the_login_that_it_is_part_of_unless_it_has_its_default() {
+    for (value, is_held) in [("Old", false), ("New", true)] {
+        let (world, endpoint, operator) = start(json!({})).await;
+        world.settle().await;
+        let later = json!({"properties": {"later": {"default": "Old"}}});
+        let schema = ["auth", "webhook", "provider", "spec"]
+            .into_iter()
+            .fold(later, |inner, name| json!({"properties": {name: inner}}));
+        let schemas = json!({"io.external-secrets.v1.SecretStore": schema});
+        world.api.put(OPENAPI, "", "v1", json!({"components": {"schemas": schemas}}));
+        set_store(&world, json!({"auth": {"later": value}}));
+        world.settle().await;
+        world.api.put(ES, "ns", "e", external_secret("s", "1h", &[remote_key("db").as_key("k")]));
+        world.pass(seconds(10)).await;
+        assert!(endpoint.0.lock().is_some());
+
+        let hold = "sets spec.provider.webhook.auth.later, which Coffer does not know, so it does not log in";
+        assert_eq!(world.events("s").contains(hold), is_held, "{}", world.events("s"));
+        assert_eq!(world.secret("e").is_none(), is_held);
+
+        set_store(&world, json!({}));
+        world.pass(seconds(30)).await;
+        assert_eq!(contents(world.secret("e")), "k=1");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_field_holds_the_login_of_a_generator() {
+    let (world, endpoint, operator) = start(json!({})).await;
+    world.settle().await;
+    *endpoint.0.lock() = Some(r#"{"k":"issued"}"#.to_owned());
+    let spec = json!({"url": "http://issuer.invalid", "result": {}, "auth": {"later": "New"}});
+    world.api.put("webhooks", "ns", "g", json!({"spec": spec}));
+    operator.end().await;
+    let operator = world
+        .start("operator", |config| {
+            config.generators = Vec::from_iter(coffer_providers::registry::generator("Webhook"));
+        })
+        .await;
+    world.api.put(ES, "ns", "e", generated("Webhook", "g", "1h"));
+    world.pass(seconds(10)).await;
+    assert_eq!(world.secret("e"), None);
+    assert!(world.events("e").contains("sets spec.auth.later"), "{}", world.events("e"));
+
+    world.api.edit("webhooks", "ns", "g", |it| it["spec"]["auth"] = Json::Null);
+    world.pass(seconds(60)).await;
+    assert_eq!(contents(world.secret("e")), "k=issued");
     operator.end().await;
 }

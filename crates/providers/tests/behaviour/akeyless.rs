@@ -111,6 +111,35 @@ async fn logs_in_with_a_signed_aws_request() {
 }
 
 #[tokio::test]
+async fn a_service_account_replaces_the_operators_cloud_identity() {
+    let sts = MockServer::http(|request: &Request| {
+        let (id, secret) = AWS_KEY;
+        let key = format!(
+            "<Credentials><AccessKeyId>{id}</AccessKeyId><SecretAccessKey>{secret}</SecretAccessKey>\
+<SessionToken></SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration></Credentials>"
+        );
+        (request.form("WebIdentityToken")? == "token-of-shop").then(|| Response::new(200, key))
+    });
+    let role = [("eks.amazonaws.com/role-arn", "arn:aws:iam::123456789012:role/shop")];
+    for (kind, annotations, is_accepted) in
+        [("aws_iam", &role[..], true), ("aws_iam", &[], false), ("gcp", &role, false)]
+    {
+        let mut api = Api::new(kind, "");
+        api.world.environment.variables = strings(&[
+            ("AWS_ACCESS_KEY_ID", AWS_KEY.0),
+            ("AWS_SECRET_ACCESS_KEY", "the-operators-key"),
+            ("AWS_ENDPOINT_URL", sts.url()),
+            ("GCE_METADATA_HOST", sts.url().trim_start_matches("http://")),
+        ]);
+        api.auth["serviceAccountRef"] = api.world.service_account("shop", annotations, "token-of-shop");
+        let result = api.log_in().await;
+        assert_eq!(result.is_ok(), is_accepted, "{kind}: {result:?}");
+        assert_eq!(api.server.requests().is_empty(), !is_accepted);
+    }
+    assert_eq!(sts.requests().len(), 1);
+}
+
+#[tokio::test]
 async fn logs_in_with_a_google_id_token() {
     let google = MockServer::http(|request: &Request| match request.form("assertion") {
         Some(jwt) => (verify_rs256(&jwt, &SigningKey::shared().public_der)?["target_audience"]

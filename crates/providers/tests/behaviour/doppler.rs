@@ -105,3 +105,20 @@ async fn a_service_token_resolves_to_its_config_once_per_connection() {
     assert!(implicit.address().await.unwrap().backend.ends_with("workplace=acme project=shop config=prd"));
     assert!(api.world.network.reset().is_empty());
 }
+
+#[tokio::test]
+async fn a_store_with_a_host_sends_its_token_only_there_and_only_over_https() {
+    let api = with_token(Doppler::TOKEN);
+    let open = async |host| api.world.open("doppler", &json!({"auth": api.auth, "host": host})).await;
+    for host in [api.server.url(), "https://own.test/?x", "https://user@own.test", "https://"] {
+        assert!(open(host).await.err().unwrap().message.contains("HTTPS"), "{host}");
+    }
+    for host in ["own.test", "https://own.test/"] {
+        let clients = open(host).await.unwrap();
+        api.world.network.inject(0..1, Ok(Response::json(200, &json!({"A": "own"}))));
+        assert_eq!(read(&clients, "A", "").await.unwrap(), "own");
+        let sent = api.world.network.reset().remove(0).uri().to_string();
+        assert!(sent.starts_with("https://own.test/v3/"), "{sent}");
+    }
+    assert!(api.server.requests().is_empty());
+}

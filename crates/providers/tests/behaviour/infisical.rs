@@ -111,6 +111,22 @@ async fn logs_in_with_a_jwt_ldap_and_the_pod_token() {
 }
 
 #[tokio::test]
+async fn a_service_account_replaces_the_operators_token() {
+    let mut api = Api::new();
+    api.world.service_account("operator", &[], "the-operators-token");
+    api.world.service_account("shop", &[], Infisical::PROOF);
+    api.set_auth("kubernetes", &[]);
+    for (name, is_accepted) in [("shop", true), ("missing", false)] {
+        api.spec["auth"]["kubernetesAuthCredentials"]["serviceAccountRef"] =
+            json!({"name": name, "audiences": ["infisical"]});
+        assert_eq!(api.open().await.is_ok(), is_accepted, "{name}");
+    }
+    let sent = Vec::from_iter(api.server.requests().iter().map(|it| it.request.json()["jwt"].take()));
+    assert_eq!(sent, [Infisical::PROOF]);
+    assert_eq!(api.world.cluster.token_requests.lock()[0], (vec!["infisical".to_owned()], 600));
+}
+
+#[tokio::test]
 async fn logs_in_with_the_operators_cloud_identity() {
     let metadata = MockServer::http(|request: &Request| match request.parameter("audience") {
         Some(audience) => (audience == Infisical::IDENTITY).then(|| Response::new(200, Infisical::PROOF)),

@@ -15,8 +15,8 @@ use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Pool;
 use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
-    Address, Ambient, Author, Calls, Destination, Found, Leftover, Provider, ProviderContext, ProviderError,
-    Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient, Services,
+    Address, Ambient, Author, Calls, Clients, Destination, Found, Leftover, Provider, ProviderContext,
+    ProviderError, Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient, Services,
 };
 use coffer_runtime::api::ObjectKey;
 use coffer_types::random::Random;
@@ -30,7 +30,7 @@ pub use self::cleanup::NoWriter;
 use super::access::{Credentials, Recording};
 use super::reads::Reads;
 use super::store::Store;
-use super::usage::WriteCheck;
+use super::usage::StoreGuard;
 use crate::{Config, TrustedNamespaces};
 
 /// The age at which a connection is replaced if it used something that no watch covers, such as a token or ConfigMap.
@@ -102,7 +102,7 @@ pub struct Connections {
     ambient: Ambient,
     trusted_namespaces: TrustedNamespaces,
     withholds_identity: AtomicBool,
-    write_check: Option<Arc<dyn WriteCheck>>,
+    store_guard: Option<Arc<dyn StoreGuard>>,
     stores: Mutex<HashMap<StoreKey, StoreState>>,
     /// Replaced connections that are not closed yet, by login.
     retired: Arc<Mutex<HashMap<u64, Retired>>>,
@@ -228,7 +228,7 @@ impl Connections {
             ambient: config.ambient.clone(),
             trusted_namespaces: config.trusted_namespaces.clone(),
             withholds_identity: AtomicBool::new(false),
-            write_check: config.write_check.clone(),
+            store_guard: config.store_guard.clone(),
             clock: config.clock.clone(),
             random: config.random.clone(),
             calls: config.calls.clone(),
@@ -324,7 +324,7 @@ impl Connections {
         // Log in. `recording` notes which Secrets that reads, so that their change causes a new login.
         let (recording, context) =
             self.context(Recording::new(self.credentials.clone()), scope, store.retry, pauses);
-        let clients = provider.open(spec, &context).await;
+        let clients = self.log_in(store, &context).await;
         if shared {
             context.try_share();
         }
@@ -362,6 +362,14 @@ impl Connections {
         result
     }
 
+    async fn log_in(&self, store: &Store, context: &ProviderContext) -> Result<Clients, ProviderError> {
+        let (provider, spec) = self.borrow_provider(store)?;
+        if let Some(guard) = self.store_guard.as_ref().filter(|_| provider.has_built_in_spec()) {
+            guard.check_login(store).await.map_err(ProviderError::config)?;
+        }
+        provider.open(spec, context).await
+    }
+
     /// The store's writer for a PushSecret in `namespace`.
     pub async fn writer(&self, store: &Store, namespace: &str) -> Result<Writable, ProviderError> {
         self.writer_of(store, self.connect(store, namespace, false).await?).await
@@ -372,9 +380,9 @@ impl Connections {
             ProviderError::config(format!("the {} provider is read-only", connection.provider.key()))
         })?;
         let reader = connection.client.clone();
-        let permission = match &self.write_check {
-            Some(check) => {
-                check.check(store).await.map_err(|hold| ProviderError::retryable(hold.to_string()))
+        let permission = match &self.store_guard {
+            Some(guard) => {
+                guard.check_write(store).await.map_err(|hold| ProviderError::retryable(hold.to_string()))
             }
             None => Ok(()),
         };
@@ -535,7 +543,7 @@ struct InvalidatingWriter {
     writer: Arc<dyn SecretWriter>,
     reads: Arc<Reads>,
     connection: Connection,
-    /// The result of the [`WriteCheck`]. An error fails every step of a push or deletion, but not `identity`, which
+    /// The result of the [`StoreGuard`]. An error fails every step of a push or deletion, but not `identity`, which
     /// ExternalSecrets use.
     permission: Result<(), ProviderError>,
 }

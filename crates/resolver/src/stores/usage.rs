@@ -9,11 +9,14 @@ use super::Store;
 use super::store::any_admits;
 use crate::{Error, ErrorKind, Resolver};
 
-/// Decides whether anything may be pushed or deleted through a store.
+/// Decides whether a store may be logged in to, and whether anything may be pushed or deleted through it.
 #[async_trait]
-pub trait WriteCheck: Send + Sync {
+pub trait StoreGuard: Send + Sync {
+    /// Returns an error, which says why, if a login to `store` has to wait.
+    async fn check_login(&self, store: &Store) -> Result<(), Error>;
+
     /// Returns an error, which says why, if writes to `store` have to wait.
-    async fn check(&self, store: &Store) -> Result<(), Error>;
+    async fn check_write(&self, store: &Store) -> Result<(), Error>;
 }
 
 impl Resolver {

@@ -12,7 +12,7 @@ use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::aws;
 use crate::credentials::jwt::RsaKey;
 use crate::credentials::oauth::{SUBJECT_TOKEN_SECONDS, metadata_client, rejection, text};
-use crate::references::SecretKeySelector;
+use crate::references::{SecretKeySelector, ServiceAccountSelector};
 use crate::stores::cloud::or;
 
 pub(super) const ACCOUNT_TOKEN_SECONDS: i64 = 600;
@@ -51,7 +51,12 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Json
         "api_key" | "access_key" => {
             return Ok(json!({"access-id": id, "access-type": "access_key", "access-key": parameter}));
         }
-        "aws_iam" => aws_identity(context).await?,
+        "aws_iam" => aws_identity(context, auth.service_account_ref.as_ref()).await?,
+        "gcp" if auth.service_account_ref.is_some() => {
+            return Err(config(
+                "the access type gcp can log in only as the operator; remove serviceAccountRef, or use kubernetesAuth",
+            ));
+        }
         "gcp" => google_identity(context, or(parameter, "akeyless.io")).await?,
         #[cfg(feature = "azurekv")]
         "azure_ad" => super::azure::token(context, auth.service_account_ref.as_ref(), parameter).await?,
@@ -96,8 +101,13 @@ async fn kubernetes_token(auth: &Kubernetes, context: &ProviderContext) -> Resul
 }
 
 /// Returns the signed `GetCallerIdentity` request of Vault's AWS login, under Akeyless's field names.
-async fn aws_identity(context: &ProviderContext) -> Result<SecretBytes> {
-    let signed = aws::vault_login(context, aws::Identity::default(), "").await?;
+/// Without an `account`, the operator's own credentials sign it.
+async fn aws_identity(
+    context: &ProviderContext,
+    account: Option<&ServiceAccountSelector>,
+) -> Result<SecretBytes> {
+    let jwt = account.map(|it| aws::JwtAuth { service_account_ref: Some(it.clone()) });
+    let signed = aws::vault_login(context, aws::Identity { jwt, ..aws::Identity::default() }, "").await?;
     let identity = json!({
         "sts_request_method": signed["iam_http_request_method"],
         "sts_request_url": signed["iam_request_url"],

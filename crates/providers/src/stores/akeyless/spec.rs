@@ -33,7 +33,7 @@ pub(super) struct Auth {
     pub(super) secret_ref: SecretRef,
     /// A Kubernetes token. Takes precedence.
     pub(super) kubernetes_auth: Option<Kubernetes>,
-    /// The workload identity for `azure_ad`.
+    /// The ServiceAccount whose cloud identity `aws_iam` or `azure_ad` uses instead of the operator's.
     pub(super) service_account_ref: Option<ServiceAccountSelector>,
 }
 

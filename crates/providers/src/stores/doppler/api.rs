@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::NO_AUTH;
-use super::spec::{Oidc, Spec, default_expiration};
+use super::spec::{Oidc, Spec, default_expiration, with_scheme};
 use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
@@ -34,10 +34,10 @@ pub(super) struct Api {
 
 impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        let base = context.variable("DOPPLER_BASE_URL").unwrap_or("api.doppler.com").trim_end_matches('/');
+        let default = || with_scheme(context.variable("DOPPLER_BASE_URL").unwrap_or("api.doppler.com"));
         let api = Self {
             http: context.http("Doppler", Options::default())?,
-            base: if base.contains("://") { base.to_owned() } else { format!("https://{base}") },
+            base: spec.base_url()?.unwrap_or_else(default),
             spec,
             context: context.clone(),
             token: TokenCache::new(context.clock().clone()),

@@ -25,8 +25,14 @@ impl StoreBackend for Doppler {
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
-        check(&spec.auth, scope).map_err(|error| error.context("invalid store"))?;
+        spec.base_url()
+            .and_then(|_| check(&spec.auth, scope))
+            .map_err(|error| error.context("invalid store"))?;
         Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        spec.base_url().ok()?
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

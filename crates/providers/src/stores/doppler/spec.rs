@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::contract::{Result, config};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
 /// Reads and writes the secrets of one Doppler config.
@@ -17,6 +18,9 @@ pub struct Spec {
     /// The config. A service token implies it.
     #[serde(default)]
     pub(super) config: String,
+    /// The HTTPS address of the API. Defaults to `https://api.doppler.com`.
+    #[serde(default)]
+    host: String,
     /// Changes the case and separators of the names that `find` returns.
     #[serde(default)]
     #[schemars(extend("enum" = ["upper-camel", "camel", "lower-snake", "tf-var", "dotnet-env", "lower-kebab"]))]
@@ -57,6 +61,26 @@ pub(super) struct Oidc {
     /// Lifetime of the ServiceAccount token.
     #[serde(default = "default_expiration")]
     pub(super) expiration_seconds: i64,
+}
+
+impl Spec {
+    /// The store's own address of the API, if it has one.
+    pub(super) fn base_url(&self) -> Result<Option<String>> {
+        if self.host.is_empty() {
+            return Ok(None);
+        }
+        let base = with_scheme(&self.host);
+        match coffer_http::request_url(&base) {
+            Ok(url) if url.scheme() == "https" && !base.contains(['?', '#', '@']) => Ok(Some(base)),
+            _ => Err(config("host must be an HTTPS address, such as https://api.doppler.com")),
+        }
+    }
+}
+
+/// Turns a host or a URL into a URL without a trailing slash.
+pub(super) fn with_scheme(host: &str) -> String {
+    let host = host.trim_end_matches('/');
+    if host.contains("://") { host.to_owned() } else { format!("https://{host}") }
 }
 
 pub(super) fn default_expiration() -> i64 {

@@ -1,9 +1,10 @@
 //! The proof of identity that each login method sends.
 
+use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::oci;
-use super::spec::Auth;
+use super::spec::{Auth, Kubernetes};
 use crate::client::Request;
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::aws;
@@ -13,6 +14,7 @@ use crate::references::SecretKeySelector;
 use crate::stores::cloud::utf8;
 
 pub(super) const LABEL: &str = "Infisical";
+const ACCOUNT_TOKEN_SECONDS: i64 = 600;
 const METADATA_HOST: &str = "169.254.169.254";
 const POD_TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const TOKEN_VARIABLE: &str = "INFISICAL_KUBERNETES_SERVICE_ACCOUNT_TOKEN_PATH";
@@ -48,11 +50,7 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Opti
         ("oci", read(&auth.identity_id).await?, oci::proof(auth, context).await?)
     } else if let Some(auth) = &auth.kubernetes {
         let identity = read(&auth.identity_id).await?;
-        let token = match optional(context, &auth.service_account_token_path).await?.as_str() {
-            "" | POD_TOKEN_PATH => context.pod_token().await?,
-            path => context.read_file(operator_path(context, path, &[TOKEN_VARIABLE])?).await?,
-        };
-        ("kubernetes", identity, json!({"jwt": text(&token)?}))
+        ("kubernetes", identity, json!({"jwt": text(&kubernetes_token(auth, context).await?)?}))
     } else if let Some(auth) = &auth.aws {
         ("aws", read(&auth.identity_id).await?, aws::infisical_login(context).await?)
     } else {
@@ -82,6 +80,16 @@ fn operator_path<'a>(context: &'a ProviderContext, path: &str, variables: &[&str
     allowed.find(|allowed| path.is_empty() || *allowed == path).ok_or_else(|| {
         config(format!("the file path must equal the operator's variable {}", variables.join(" or ")))
     })
+}
+
+async fn kubernetes_token(auth: &Kubernetes, context: &ProviderContext) -> Result<SecretBytes> {
+    if let Some(account) = &auth.service_account_ref {
+        return context.service_account_token(account, &account.audiences, ACCOUNT_TOKEN_SECONDS).await;
+    }
+    match optional(context, &auth.service_account_token_path).await?.as_str() {
+        "" | POD_TOKEN_PATH => context.pod_token().await,
+        path => context.read_file(operator_path(context, path, &[TOKEN_VARIABLE])?).await,
+    }
 }
 
 async fn azure(context: &ProviderContext, resource: &str) -> Result<Json> {

@@ -42,6 +42,9 @@ impl StoreBackend for Infisical {
                 ));
             }
         }
+        if let Some(account) = spec.auth.kubernetes.as_ref().and_then(|it| it.service_account_ref.as_ref()) {
+            scope.check_namespace(account.namespace.as_deref())?;
+        }
         Ok(Vec::new())
     }
 

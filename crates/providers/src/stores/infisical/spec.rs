@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::credentials::Trust;
-use crate::references::SecretKeySelector;
+use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
 /// Reads and writes Infisical secrets.
 #[derive(Deserialize, JsonSchema)]
@@ -66,7 +66,7 @@ pub(super) struct Auth {
     /// An Oracle Cloud API key.
     #[serde(rename = "ociAuthCredentials")]
     pub(super) oci: Option<Oci>,
-    /// The operator's ServiceAccount token.
+    /// A ServiceAccount's token, by default the operator's.
     #[serde(rename = "kubernetesAuthCredentials")]
     pub(super) kubernetes: Option<Kubernetes>,
     /// The operator's AWS credentials.
@@ -157,6 +157,8 @@ pub(super) struct Kubernetes {
     pub(super) identity_id: SecretKeySelector,
     /// The path of the operator's token file.
     pub(super) service_account_token_path: Option<SecretKeySelector>,
+    /// The ServiceAccount whose token is sent instead of the operator's.
+    pub(super) service_account_ref: Option<ServiceAccountSelector>,
 }
 
 #[derive(Deserialize, JsonSchema)]

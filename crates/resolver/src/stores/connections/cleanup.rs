@@ -40,7 +40,7 @@ impl Connections {
             return Ok(writer);
         }
 
-        let (provider, spec) = self.provider(store).map_err(other)?;
+        let (provider, _) = self.borrow_provider(store).map_err(other)?;
         let scope = Scope {
             cluster: store.key.cluster,
             store: store.key.name.clone(),
@@ -54,7 +54,7 @@ impl Connections {
 
         let recording = Recording::for_cleanup(self.credentials.clone(), namespace);
         let (recording, context) = self.context(recording, scope, store.retry, pauses);
-        let clients = provider.open(&spec, &context).await;
+        let clients = self.log_in(store, &context).await;
         let clients = clients.map_err(|error| NoWriter { lacks_login: recording.explains(&error), error })?;
 
         let number = self.next.fetch_add(1, Ordering::Relaxed);

@@ -6,7 +6,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
 use serde_json::Value as Json;
 
-use crate::contract::{Generator, GeneratorBackend, Provider, StoreBackend};
+use crate::contract::{Generator, GeneratorBackend, Provider, Selectors, StoreBackend};
 
 /// Lists the backends whose Cargo feature is enabled.
 macro_rules! entries {
@@ -119,6 +119,8 @@ pub fn generator(kind: &str) -> Option<Arc<dyn Generator>> {
 pub struct StoreEntry {
     /// The implementation.
     pub provider: Arc<dyn Provider>,
+    /// The fields that each kind of its stores applies.
+    pub selectors: &'static [Selectors],
     /// Builds the schema of its spec, without references.
     pub schema: fn() -> Schema,
 }
@@ -126,7 +128,7 @@ pub struct StoreEntry {
 impl StoreEntry {
     /// Creates the entry of a store, with the schema of its spec.
     pub fn new<B: StoreBackend>(backend: B) -> Self {
-        Self { provider: Arc::new(backend), schema: schema::<B::Spec> }
+        Self { provider: Arc::new(backend), selectors: B::SELECTORS, schema: schema::<B::Spec> }
     }
 }
 

@@ -23,6 +23,7 @@
 //! | Templates | ExternalSecrets and PushSecrets | Syntax errors and unknown functions, also in rewrites and in the ConfigMaps of `templateFrom`. A key that no `data` entry fetches is a warning, and so is a missing key that the Secret's type requires. |
 //! | Names | Every kind | The mistakes in Coffer's annotations and labels, with the operator's own parsers |
 //! | References | ExternalSecrets and PushSecrets | A store or generator that the files have under a similar name, as another kind or in another namespace; two owners of one Secret in one folder |
+//! | Selectors | ExternalSecrets and ClusterExternalSecrets | A `version`, `property`, `metadataPolicy` or filter of `find` that the store in the files cannot apply |
 //! | Passwords | ExternalSecrets and PushSecrets | A generated password without a `refreshInterval`, which would be replaced every hour |
 //! | Consumers | Pods and workloads | A `secretKeyRef` to a key that its ExternalSecret does not write; a container that reads the password of a `DatabaseLogin` or `AccessKey` in the files, but not the name that changes with it |
 //!
@@ -38,6 +39,7 @@ mod passwords;
 mod references;
 mod report;
 mod schemas;
+mod selectors;
 mod sources;
 
 use std::path::PathBuf;
@@ -85,6 +87,7 @@ pub fn check(
         // whose broken references may only be an effect of its being wrong or incomplete.
         if !manifest.is_patch && problems.iter().all(|problem| problem.severity != Severity::Error) {
             problems.extend(references::check(manifest, &index, engine));
+            problems.extend(selectors::check(manifest, &index));
             problems.extend(consumers::check(manifest, &index, engine));
             problems.extend(passwords::check(manifest, &index, engine));
         }

@@ -52,6 +52,35 @@ fn a_valid_application_passes() {
     assert_eq!(check_text("--strict", APP), (0, summary.to_owned()));
 }
 
+#[test]
+fn a_field_that_the_store_cannot_apply_is_reported_at_its_line() {
+    let auth = json!({"secretRef": {"dopplerToken": {"name": "doppler", "key": "token"}}});
+    let object = |kind, spec| json!({"apiVersion": "external-secrets.io/v1", "kind": kind, "metadata": {"name": "a"}, "spec": spec});
+    let store = object("SecretStore", json!({"provider": {"doppler": {"auth": auth}}}));
+    let value =
+        |version| json!([{"secretKey": "a", "remoteRef": {"key": "A", "property": "b", "version": version}}]);
+    for (list, entries, field) in [
+        ("data", value("2"), Some("version")),
+        ("data", value("latest"), None),
+        ("data", value("${VERSION}"), None),
+        ("dataFrom", json!([{"extract": {"key": "A", "metadataPolicy": "Fetch"}}]), Some("metadataPolicy")),
+        ("dataFrom", json!([{"find": {"name": {"regexp": "A"}, "tags": {"env": "dev"}}}]), Some("tags")),
+        ("dataFrom", json!([{"find": {"name": {"regexp": "A"}, "path": "A"}}]), None),
+    ] {
+        let text = format!(
+            "{store}\n---\n{:#}\n",
+            object("ExternalSecret", json!({"secretStoreRef": {"name": "a"}, list: entries}))
+        );
+        let (code, output) = check_text("--strict", &text);
+        assert_eq!(code, i32::from(field.is_some()), "{output}");
+        if let Some(field) = field {
+            let line = 1 + text.lines().position(|line| line.contains(field)).expect("the field");
+            assert!(output.starts_with(&format!("app.yaml:{line}: warning")), "{output}");
+            assert!(output.contains(&format!("this store cannot apply {field}")), "{output}");
+        }
+    }
+}
+
 /// Each row has the text of `APP` to replace, its replacement, a part of the line that must be reported, and a part of
 /// the expected message.
 const ERRORS: &[(&str, &str, &str, &str)] = &[

@@ -432,7 +432,7 @@ impl Refresh<'_> {
         let Self { controller, object, spec, credential_status, .. } = self;
         let shared = &controller.shared;
         let (fetched, _) = &values;
-        self.report_fetch_warnings(fetched);
+        self.report_absent_entries(fetched);
 
         // Read the template's other inputs.
         let sources = match controller.load_sources(object, spec).await {
@@ -506,14 +506,11 @@ impl Refresh<'_> {
         Ok(end)
     }
 
-    /// Records an event for each entry that the store lacks, and for each search that may be inexact.
-    fn report_fetch_warnings(self, fetched: &Fetched) {
+    /// Records an event for each entry that the store lacks.
+    fn report_absent_entries(self, fetched: &Fetched) {
         let Self { controller, object, spec, .. } = self;
         for entry in &fetched.absent {
             controller.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
-        }
-        for warning in &fetched.search_warnings {
-            controller.event(object, Severity::Warning, "InexactFind", warning);
         }
     }
 

@@ -13,9 +13,9 @@ use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Source, Spec};
 use coffer_template::{Data, Engine, Meter};
 use serde_json::{Value as Json, json};
 
+use super::Problem;
 use super::store::check_store;
 use super::templates::{check_constants, check_required_keys, check_template};
-use super::{Problem, Severity};
 use crate::push_record::entries::expand;
 use crate::push_record::object::parse_spec;
 
@@ -101,15 +101,10 @@ fn of_entries(spec: &Spec, engine: &Engine) -> Vec<Problem> {
                     .with_remedy("use letters, digits, '-', '_' and '.'"),
             );
         }
-        if let Source::Find(Find { name: Some(source), tags, .. }) = &entry.source
+        if let Source::Find(Find { name: Some(source), .. }) = &entry.source
             && let Err(error) = pattern::check(&engine.meter(), source)
         {
-            // Some stores ignore the name if there are tags.
-            let severity = if tags.is_empty() { Severity::Error } else { Severity::Warning };
-            let problem = Problem {
-                severity,
-                ..Problem::error(&["dataFrom", &index, "find", "name", "regexp"], error)
-            };
+            let problem = Problem::error(&["dataFrom", &index, "find", "name", "regexp"], error);
             problems.push(if source.starts_with('*') {
                 problem.with_remedy("write .* for any text")
             } else {

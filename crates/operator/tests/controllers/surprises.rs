@@ -1,6 +1,7 @@
 //! Manifests that do something else than they seem to say get a warning or a true status.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use coffer_http::{Answer, Network, Options, Transport, TransportError};
@@ -9,7 +10,8 @@ use http::Method;
 use serde_json::{Value as Json, json};
 
 use crate::world::{
-    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, ready, remote_key, seconds, with,
+    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, ready, rehearse, remote_key,
+    seconds, with,
 };
 use coffer_sim::api::{Fault, Interceptor};
 
@@ -144,58 +146,99 @@ async fn a_search_leaves_out_its_own_target_but_not_a_namesake_in_another_cluste
 }
 
 #[tokio::test]
-async fn a_search_of_vault_warns_that_a_name_overrides_its_tags() {
-    let respond = |_: &Request| {
-        let tags = json!({"team": "other"});
+async fn a_key_that_a_filter_does_not_select_is_planned_and_copied_before_it_goes() {
+    // The Secret has what a search delivers that ignores its tags, which the store imitates by tagging everything.
+    let is_exact = Arc::new(AtomicBool::new(false));
+    let flag = is_exact.clone();
+    let respond = move |request: &Request| {
+        let is_prod = request.uri().path().ends_with("db-prod");
+        let tags = json!({"env": if is_prod && flag.load(Ordering::Relaxed) { "prod" } else { "dev" }});
+        let keys = ["cache-dev", "db-dev", "db-prod"];
         (
             200,
-            json!({"data": {"keys": ["db"], "data": {"k": "v"}, "custom_metadata": tags, "type": "service", "ttl": 0}}),
+            json!({"data": {"keys": keys, "data": {"k": is_prod}, "custom_metadata": tags, "type": "service", "ttl": 0}}),
         )
     };
-    let cases = [
-        (json!({"name": {"regexp": "db"}, "tags": {"team": "shop"}}), true),
-        (json!({"name": {"regexp": "db"}}), false),
-        (json!({"tags": {"team": "other"}}), false),
-    ];
+    let mut world = World::new();
+    let provider =
+        json!({"vault": {"server": "https://vault", "path": "kv", "auth": {"tokenSecretRef": login()}}});
+    let operator = start(&mut world, provider, respond).await;
+    assert_eq!(
+        find(&world, &json!({"name": {"regexp": "^db-"}, "tags": {"env": "dev"}})).await,
+        "db-dev db-prod"
+    );
+    operator.end().await;
+    let before = world.secret("es");
 
-    for (search, warns) in cases {
+    is_exact.store(true, Ordering::Relaxed);
+    assert_eq!(
+        planned(&world).await,
+        "would change [db-prod]: the earlier key db-prod would be kept in es.replaced"
+    );
+    let _operator = world.start("operator", |config| config.providers = coffer_providers::all()).await;
+    world.pass(seconds(25)).await;
+    assert_eq!(Vec::from_iter(world.secret("es").unwrap().into_keys()), ["db-dev"]);
+    assert_eq!(world.secret("es.replaced"), before);
+}
+
+/// The plan's result for the only ExternalSecret.
+async fn planned(world: &World) -> String {
+    let mut config = world.config("plan");
+    config.providers = coffer_providers::all();
+    let entry = rehearse(config).await.unwrap().items.remove(0);
+    format!("{} [{}]: {}", entry.verdict, entry.keys.join(" "), entry.detail)
+}
+
+#[tokio::test]
+async fn a_manifest_that_cannot_be_honoured_is_planned_and_keeps_its_secret() {
+    let data = json!([{"key": "prod-pw", "value": "pass-word!"}, {"key": "staging-pw", "value": "other"}]);
+    let all = json!({"name": {"regexp": "-pw$"}});
+    let rewrite = json!([{"regexp": {"source": ".*-", "target": ""}}]);
+    for (field, value, cause) in [
+        (
+            "dataFrom",
+            json!([{"find": {"name": all["name"], "tags": {"env": "dev"}}}]),
+            "this store cannot apply tags",
+        ),
+        (
+            "dataFrom",
+            json!([{"extract": {"key": "prod-pw", "metadataPolicy": "Fetch"}}]),
+            "cannot apply metadataPolicy",
+        ),
+        ("dataFrom", json!([{"find": all, "rewrite": rewrite}]), "both getting the name"),
+    ] {
         let mut world = World::new();
-        let provider =
-            json!({"vault": {"server": "https://vault", "path": "kv", "auth": {"tokenSecretRef": login()}}});
-        let _operator = start(&mut world, provider, respond).await;
-        assert_eq!(find(&world, &search).await, "db");
-        let warning = "spec.dataFrom[0].find: this store ignores tags beside a name";
-        assert_eq!(world.events("es").contains(warning), warns, "{search}");
+        let operator = start(&mut world, json!({"fake": {"data": data}}), |_| (500, Json::Null)).await;
+        find(&world, &all).await;
+        operator.end().await;
+        let before = world.secret("es");
+
+        world.api.edit(ES, "ns", "es", |it| it["spec"][field] = value.clone());
+        let plan = planned(&world).await;
+        assert!(plan.starts_with("unknown") && plan.contains(cause), "{plan}");
+        let _operator = world.start("operator", |config| config.providers = coffer_providers::all()).await;
+        world.pass(seconds(15)).await;
+        assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
+        assert!(world.events("es").contains(cause), "{}", world.events("es"));
+        assert_eq!(world.secret("es"), before);
     }
 }
 
 #[tokio::test]
-async fn a_search_of_secrets_manager_delivers_inexact_tags_and_names_them() {
+async fn a_search_of_secrets_manager_delivers_only_exact_tags() {
     let tags = json!({"service": "shop"});
-    let cases = [
-        (json!({"tags": tags}), true, true),
-        (json!({"tags": tags, "name": {"regexp": "shop"}}), true, true),
-        (json!({"tags": tags}), false, false),
-    ];
-    for (search, may_list, warns) in cases {
-        let respond = move |request: &Request| {
+    for search in [json!({"tags": tags}), json!({"tags": tags, "name": {"regexp": "shop"}})] {
+        let respond = |_: &Request| {
             let secrets = ["shop", "shop-admin"]
-                .map(|name| json!({"Name": name, "SecretString": "v", "Tags": [{"Key": "service", "Value": name}]}));
-            match request.headers()["x-amz-target"].to_str().unwrap() {
-                "secretsmanager.ListSecrets" if !may_list => {
-                    (400, json!({"__type": "AccessDeniedException"}))
-                }
-                _ => (200, json!({"SecretList": secrets, "SecretValues": secrets, "SecretString": "v"})),
-            }
+.map(|name| json!({"Name": name, "SecretString": "v", "Tags": [{"Key": "service", "Value": name}]}));
+            (200, json!({"SecretList": secrets, "SecretValues": secrets, "SecretString": "v"}))
         };
-
         let mut world = World::new();
         let auth =
             json!({"secretRef": {"accessKeyIDSecretRef": login(), "secretAccessKeySecretRef": login()}});
         let provider = json!({"aws": {"service": "SecretsManager", "region": "eu-west-1", "auth": auth}});
         let _operator = start(&mut world, provider, respond).await;
-        assert_eq!(find(&world, &search).await, "shop shop-admin");
-        assert_eq!(world.events("es").contains("are delivered too: shop-admin."), warns, "{search}");
+        assert_eq!(find(&world, &search).await, "shop");
     }
 }
 

@@ -4,7 +4,7 @@ use coffer_template::{Limit, limits};
 use coffer_types::SecretBytes;
 
 use super::{Budget, entry_size};
-use crate::contract::{Result, SecretMap};
+use crate::contract::{Result, SecretMap, config};
 
 /// The results of a search, which fails as soon as they exceed what a reconcile may hold.
 #[derive(Default)]
@@ -23,6 +23,16 @@ impl Found {
         budget.hold(self.size)?;
         self.map.insert(key, value);
         Ok(())
+    }
+
+    /// Adds a match whose name another may have too. Picking one of two values would be a guess, so that is an error,
+    /// which ends with `remedy`.
+    pub(crate) fn insert_unique(&mut self, key: String, value: SecretBytes, remedy: &str) -> Result<()> {
+        match self.map.get(&key) {
+            None => self.insert(key, value),
+            Some(other) if *other == value => Ok(()),
+            Some(_) => Err(config(format!("find matches different values with the name {key:?}; {remedy}"))),
+        }
     }
 
     pub(crate) fn contains_key(&self, key: &str) -> bool {

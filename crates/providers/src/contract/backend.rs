@@ -1,5 +1,7 @@
 //! The typed interface that a store implements.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use schemars::JsonSchema;
@@ -7,10 +9,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use super::context::namespace_required;
+use super::selecting::SelectingClient;
 use super::{
     Address, Capabilities, Clients, Destination, Diagnosis, Document, EventSource, Find, Maintenance,
     NameFilter, Provider, ProviderContext, Read, Rejection, RemoteKey, RemoteRef, Result, Scope, SecretMap,
-    SecretsClient, Validation, parse,
+    SecretsClient, Selectors, Validation, parse,
 };
 
 /// A kind of external store. Every backend is also a [`Provider`].
@@ -23,6 +26,9 @@ pub trait StoreBackend: Send + Sync + 'static {
     const KEY: &'static str;
     /// The value of `status.capabilities`.
     const CAPABILITIES: Capabilities;
+    /// The fields of a reference or a search that its client applies, for each kind of store that a spec can
+    /// describe. The others are rejected or applied before they reach the client.
+    const SELECTORS: &'static [Selectors] = &[Selectors::KEY_ONLY];
     /// Whether the External Secrets Operator maintains this provider.
     const MAINTENANCE: Maintenance = Maintenance::Maintained;
     /// Whether there is a server to connect to.
@@ -35,6 +41,11 @@ pub trait StoreBackend: Send + Sync + 'static {
 
     /// Checks a spec without I/O and returns warnings.
     fn validate(spec: &Self::Spec, scope: &Scope) -> Result<Vec<String>>;
+
+    /// Which of [`Self::SELECTORS`] describes `spec`.
+    fn selectors(_spec: &Self::Spec) -> Selectors {
+        Self::SELECTORS[0]
+    }
 
     /// The store's address, for display.
     fn endpoint(_spec: &Self::Spec) -> Option<String> {
@@ -115,10 +126,19 @@ impl<B: StoreBackend> Provider for B {
     }
 
     async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients> {
-        match B::build(parse_spec::<B>(spec)?, &context.with_spec(B::KEY, spec)).await {
+        let parsed = parse_spec::<B>(spec)?;
+        let selectors = B::selectors(&parsed);
+        match B::build(parsed, &context.with_spec(B::KEY, spec)).await {
+            Ok(Clients { reader: client, writer }) => {
+                Ok(Clients { reader: Arc::new(SelectingClient { client, selectors }), writer })
+            }
             Err(_) if context.lacks_namespace() => Ok(Clients::read_only(Unresolved)),
-            result => result,
+            Err(error) => Err(error),
         }
+    }
+
+    fn selectors_of(&self, spec: &Json) -> Option<Selectors> {
+        parse_spec::<B>(spec).ok().as_ref().map(B::selectors)
     }
 
     fn has_built_in_spec(&self) -> bool {

@@ -20,6 +20,8 @@ mod ownership;
 mod provider;
 mod reader;
 mod search;
+mod selecting;
+mod selectors;
 mod writer;
 
 pub use access::{Access, AccessError, Calls, RetrySettings, Scope, ServiceAccount, Services};
@@ -43,5 +45,6 @@ pub use provider::{Capabilities, Clients, Maintenance, Provider};
 pub use reader::{
     Document, Find, PropertyRoot, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version,
 };
-pub use search::{Criteria, Search};
+pub use search::Search;
+pub use selectors::{PropertySupport, Selectors, Support, UnsupportedField};
 pub use writer::{Push, PushRef, SecretWriter, SourceSecret};

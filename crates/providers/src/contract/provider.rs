@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::{
     Address, Destination, Diagnosis, EventSource, Find, NameFilter, ProviderContext, ProviderError, Read,
-    Rejection, Scope, SecretWriter, SecretsClient,
+    Rejection, Scope, SecretWriter, SecretsClient, Selectors,
 };
 
 /// One kind of external store.
@@ -38,6 +38,11 @@ pub trait Provider: Send + Sync {
 
     /// Connects for reading and writing, through the caller's network and environment.
     async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError>;
+
+    /// Returns the fields that a store with this `spec` applies, or `None` if that is not known.
+    fn selectors_of(&self, _spec: &Json) -> Option<Selectors> {
+        None
+    }
 
     /// Whether Coffer's CRDs describe its spec. Any other provider decides for itself which fields it knows.
     fn has_built_in_spec(&self) -> bool {

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
-use super::{Criteria, ProviderError, Search};
+use super::{ProviderError, Search};
 use crate::contract::FailureKind;
 
 /// Values by key.
@@ -36,6 +36,13 @@ pub struct RemoteKey {
     pub metadata: bool,
 }
 
+impl RemoteKey {
+    /// Whether it names no version, or the one that every store returns without a version.
+    pub(crate) fn is_latest(&self) -> bool {
+        self.version.is_empty() || self.version.eq_ignore_ascii_case("latest")
+    }
+}
+
 /// One reference to a remote value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct RemoteRef {
@@ -56,6 +63,17 @@ pub struct Find {
     pub tags: BTreeMap<String, String>,
     /// The search's `conversionStrategy`, for providers that convert the names to Secret keys themselves.
     pub conversion: String,
+}
+
+impl Find {
+    /// Whether `name` is below `path`, for a store whose service has no such filter. If the name has folders, the path
+    /// has to be one of them, so that `app` does not select `app-admin/key`. Otherwise it is the start of the name.
+    pub(crate) fn is_in_path(&self, name: &str) -> bool {
+        let path = self.path.as_deref().unwrap_or_default().trim_start_matches('/');
+        let is_boundary = |rest: &str| rest.is_empty() || rest.starts_with('/') || path.ends_with('/');
+        let rest = name.trim_start_matches('/').strip_prefix(path);
+        path.is_empty() || rest.is_some_and(|rest| !name.contains('/') || is_boundary(rest))
+    }
 }
 
 /// The response to one remote read, in a format that only its provider understands.
@@ -137,19 +155,14 @@ pub trait SecretsClient: Send + Sync {
         ProviderError::not_found()
     }
 
-    /// All secrets that `find` describes.
-    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError>;
-
-    /// Returns which of a search's `name` and `tags` this store applies, so that the user can be warned of an ignored
-    /// one.
-    fn criteria(&self) -> Criteria {
-        Criteria::All
+    /// The secrets that match every filter of `find`. A store that cannot search keeps the default.
+    async fn get_all_secrets(&self, _find: &Find) -> Result<SecretMap, ProviderError> {
+        Err(ProviderError::config("this store cannot search"))
     }
 
-    /// Finds all secrets that `find` describes, and returns their values with warnings, such as of tags that the store
-    /// has ignored.
+    /// [`SecretsClient::get_all_secrets`], with what else the search has shown.
     async fn search(&self, find: &Find) -> Result<Search, ProviderError> {
-        Ok(Search::new(self.get_all_secrets(find).await?, find, self.criteria()))
+        Ok(Search { values: self.get_all_secrets(find).await?, ..Search::default() })
     }
 
     /// Whether the store works with these credentials.
@@ -202,4 +215,29 @@ pub async fn fetched_version<C: SecretsClient + ?Sized>(
     let remote = RemoteKey { key: key.to_owned(), ..RemoteKey::default() };
     let version = client.fetch(&remote).await?.version;
     Ok((!version.is_empty()).then_some(version))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_a_whole_folder_or_the_start_of_a_name_without_folders() {
+        for (path, name, expected) in [
+            ("app", "app/db", true),
+            ("/app/", "app/db", true),
+            ("app", "/app", true),
+            ("app", "app-admin/db", false),
+            ("app", "/app-admin", false),
+            ("app", "app-admin", true),
+            ("app", "my-app", false),
+            ("/", "any/name", true),
+        ] {
+            assert_eq!(
+                Find { path: Some(path.to_owned()), ..Find::default() }.is_in_path(name),
+                expected,
+                "{path} {name}"
+            );
+        }
+    }
 }

@@ -135,7 +135,7 @@ pub(super) fn value(document: &Document, remote: &RemoteRef) -> Result<SecretByt
 }
 
 /// Looks `path` up with its dots as part of the name.
-pub(super) fn dotted_member(text: &str, path: &str) -> Option<String> {
+pub(crate) fn dotted_member(text: &str, path: &str) -> Option<String> {
     path.contains('.').then(|| property::get(text, &path.replace('.', "\\.")).ok()?)?
 }
 
@@ -148,6 +148,14 @@ pub(super) fn members(value: &SecretBytes, error_prefix: &str) -> Result<SecretM
     let members = json::members(text)
         .ok_or_else(|| config(format!("{error_prefix}: the value is not a JSON object")))?;
     Ok(members.into_iter().map(|(name, value)| (name, json::raw_bytes(value))).collect())
+}
+
+/// The members of `value` if it is a JSON object, and otherwise `value` under the name of its `property`.
+pub(crate) fn split(value: SecretBytes, property: &str) -> SecretMap {
+    match str::from_utf8(value.expose()).ok().and_then(json::members) {
+        Some(members) => members.into_iter().map(|(name, value)| (name, json::raw_bytes(value))).collect(),
+        None => SecretMap::from([(property.to_owned(), value)]),
+    }
 }
 
 /// The content to store: `value`, or the `current` JSON document with `value` at `path`.

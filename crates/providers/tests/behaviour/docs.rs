@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use coffer_providers::absence::{self, Evidence};
+use coffer_providers::contract::{PropertySupport, Selectors, Support};
 use coffer_providers::{catalog, registry};
 use coffer_sim::golden;
 use serde_json::Value as Json;
@@ -30,6 +31,7 @@ fn pages_match_the_specs() {
         page(&file, &format!("spec.provider.{key}"), (entry.schema)().as_value(), witness, &mut problems);
         index += &format!("| [`{key}`]({file}) | {} | {capabilities} | {witness} |\n", operations.join(", "));
     }
+    index += &selectors();
     index += "\n## Generators\n\n| Kind | Tested against |\n|---|---|\n";
     for entry in registry::generators() {
         let kind = entry.generator.kind();
@@ -61,6 +63,42 @@ fn the_guide_to_optional_entries_has_the_evidence_of_each_store() {
         let row = format!("| {evidence} | {} |\n", stores.join(", "));
         assert!(page.contains(&row), "the page lacks the row {row}");
     }
+}
+
+/// The table of the fields that each store applies.
+fn selectors() -> String {
+    let support = |support| match support {
+        Support::Applied => "yes",
+        Support::Limited(note) => note,
+        Support::Rejected => "no",
+    };
+    let property = |support| match support {
+        PropertySupport::Applied => "yes",
+        PropertySupport::Shared => "added",
+        PropertySupport::Rejected => "no",
+    };
+    let mut table = "\n## Fields that each store applies\n\n\
+A sync with a field that says *no* fails. Where a property says *added*, Coffer [applies it itself](#selecting-values).\n\n\
+| Store | `version` | `metadataPolicy` | `property` | `extract.property` | `find.name` | `find.path` | `find.tags` |\n\
+|---|---|---|---|---|---|---|---|\n".to_owned();
+    for entry in registry::stores().iter().filter(|it| absence::evidence(it.provider.key()).is_some()) {
+        for &Selectors { variant, version, metadata, property: own, extract_property, name, path, tags } in
+            entry.selectors
+        {
+            let variant = if variant.is_empty() { String::new() } else { format!(" with `{variant}`") };
+            let cells = [
+                support(version),
+                support(metadata),
+                property(own),
+                property(extract_property),
+                support(name),
+                support(path),
+                support(tags),
+            ];
+            table += &format!("| `{}`{variant} | {} |\n", entry.provider.key(), cells.join(" | "));
+        }
+    }
+    table
 }
 
 /// Checks one page.

@@ -5,6 +5,8 @@
 mod absence;
 #[path = "binary.rs"]
 mod binary;
+#[path = "fields.rs"]
+mod fields;
 #[path = "ownership.rs"]
 mod ownership;
 #[path = "selection.rs"]
@@ -57,6 +59,7 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     suite.shared = suite.has(Feature::SlowLogin).then_some(clients);
     if suite.has(Feature::Read) {
         suite.values_are_read_exactly().await;
+        suite.each_field_of_a_reference_is_honoured_or_rejected().await;
         suite.a_missing_secret_has_no_value().await;
         suite.an_absence_is_reported_as_the_table_says().await;
         suite.url_syntax_in_a_key_is_text().await;
@@ -64,6 +67,9 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     }
     if suite.has(Feature::Find) {
         suite.find_returns_all_matches_or_fails().await;
+    }
+    if suite.has(Feature::Read) {
+        suite.each_filter_is_honoured_or_rejected().await;
     }
     if suite.has(Feature::Push) {
         suite.pushes_create_update_and_delete().await;

@@ -59,8 +59,6 @@ pub struct Fetched {
     pub expires: Option<Timestamp>,
     /// The earliest time at which a store has said that it will replace one of the values.
     pub changes: Option<Timestamp>,
-    /// A warning, with its cause, for each `find` that may have returned more than its manifest suggests.
-    pub search_warnings: Vec<String>,
 }
 
 /// Runs the generators of one refresh. What they issue has to be recorded, which only the caller can do.
@@ -127,8 +125,8 @@ impl Resolver {
         // `append` would rebuild the whole map for each entry.
         data.extend(maps.into_iter().chain([values]).flatten());
 
-        // Add what was learned while reading, such as warnings, remote versions and the entries that gave no value.
-        let search_warnings = reader.take_warnings();
+        // Add what was learned while reading, such as remote versions and the entries that gave no value.
+
         let expires = reader.expires();
         let changes = reader.changes();
         let (unmatched, mut stores, versions) = reader.finish();
@@ -136,17 +134,7 @@ impl Resolver {
         stores.has_empty_generator |= data.is_empty() && has_generators;
         let skipped =
             Skipped::new(spec, &optional.absent, &[&absent.entries, stores.empty_entries()].concat());
-        Ok(Fetched {
-            data,
-            absent: absent.entries,
-            skipped,
-            unmatched,
-            stores,
-            versions,
-            expires,
-            changes,
-            search_warnings,
-        })
+        Ok(Fetched { data, absent: absent.entries, skipped, unmatched, stores, versions, expires, changes })
     }
 }
 

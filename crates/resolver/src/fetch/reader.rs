@@ -45,7 +45,6 @@ pub(super) struct Reader<'a> {
     expires: Mutex<Option<Timestamp>>,
     changes: Mutex<Option<Timestamp>>,
     repeated: Mutex<Repeated<'a>>,
-    warnings: Mutex<Vec<String>>,
 }
 
 impl<'a> Reader<'a> {
@@ -67,7 +66,6 @@ impl<'a> Reader<'a> {
             expires: Mutex::default(),
             changes: Mutex::default(),
             repeated: Mutex::new(Repeated::of(spec)),
-            warnings: Mutex::default(),
         }
     }
 
@@ -79,10 +77,6 @@ impl<'a> Reader<'a> {
     /// Returns the earliest time at which a store will replace one of the values that were read.
     pub(super) fn changes(&self) -> Option<Timestamp> {
         *self.changes.lock()
-    }
-
-    pub(super) fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut self.warnings.lock())
     }
 
     /// Ends the reads of this refresh: drops the cached responses, and releases the memory budget that they took.
@@ -141,7 +135,7 @@ impl<'a> Reader<'a> {
         let map = match &entry.source {
             Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
             Source::Extract(remote) => self.extract(entry, remote, need).await?,
-            Source::Find(find) => self.find(index, entry, find).await?,
+            Source::Find(find) => self.find(entry, find).await?,
         };
         self.refine(index, entry, Arc::new(map)).await
     }
@@ -163,11 +157,9 @@ impl<'a> Reader<'a> {
         .await
     }
 
-    async fn find(&self, index: usize, entry: &FromEntry, find: &Find) -> Result<SecretMap, Error> {
+    async fn find(&self, entry: &FromEntry, find: &Find) -> Result<SecretMap, Error> {
         let connection = self.connection(&self.store(entry.store.as_ref())).await?;
         let search = self.resolver.search(&connection, find, self.freshness).await?;
-        let warnings = search.warnings.iter().map(|it| format!("{}.find: {it}", EntryPath::DataFrom(index)));
-        self.warnings.lock().extend(warnings);
 
         // Other ExternalSecrets share the search, so this one takes a copy.
         let own_target = self.resolver.own_target(&search, self.owner, self.spec).await?;

@@ -1,7 +1,7 @@
 //! Applies the operations of `dataFrom[].rewrite` to the keys of a map. Pure.
 //!
-//! If two keys get one name, the later one in sorted order wins. Such a collision is an error if the rewrite's `target`
-//! has a reference such as `$1_a`, which is empty.
+//! Two keys with different values may not get one name, because one of them would be lost. The empty name is the
+//! exception, since it drops a key.
 
 use std::collections::BTreeMap;
 
@@ -56,17 +56,22 @@ fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<Secre
 
 fn regexp(meter: &Meter, source: &str, target: &str, map: SecretMap) -> Result<SecretMap, Error> {
     let pattern = Regexp::new(meter, source).map_err(|why| invalid(format!("failed to compile: {why}")))?;
-    let count = map.len();
+    let drops_by_mistake = has_misspelled_group(target);
     let renamed = rename(meter, map, &|key| {
         let replaced = pattern.replace_all(meter, key.as_bytes(), target.as_bytes())?;
-        replaced.and_then(|key| String::from_utf8(key).ok()).ok_or_else(too_long)
-    })?;
-    if renamed.len() < count && has_misspelled_group(target) {
-        return Err(invalid(
-            "several keys getting one name: $1_a names the group 1_a, so write ${1}_a".to_owned(),
-        ));
-    }
-    Ok(renamed)
+        match replaced.and_then(|key| String::from_utf8(key).ok()).ok_or_else(too_long)? {
+            name if name.is_empty() && drops_by_mistake => {
+                Err(invalid(format!("the key {key:?} getting an empty name")))
+            }
+            name => Ok(name),
+        }
+    });
+    renamed.map_err(|error| match error.kind() {
+        ErrorKind::Conversion if has_misspelled_group(target) => {
+            invalid(format!("{error}: $1_a names the group 1_a, so write ${{1}}_a"))
+        }
+        _ => error,
+    })
 }
 
 /// Whether a group's number runs into the text after it, as in `$1_a`. That names a group that does not exist, and
@@ -93,20 +98,27 @@ fn transform(engine: &Engine, template: &[u8], map: SecretMap) -> Result<SecretM
     })
 }
 
-/// Renames every key. If two keys get the same name, the later one in sorted order wins; ESO picks one at random.
+/// Renames every key, unless two with different values would get the same name.
 fn rename(
     meter: &Meter,
     map: SecretMap,
     new_name: &dyn Fn(&str) -> Result<String, Error>,
 ) -> Result<SecretMap, Error> {
-    let entries = map.into_iter().map(|(key, value)| match new_name(&key)? {
-        new if KEY_LIMIT < new.len() => Err(too_long()),
-        new => {
-            meter.keep(new.len().saturating_sub(key.len()))?;
-            Ok((new, value))
+    let mut renamed = BTreeMap::<String, (String, SecretBytes)>::new();
+    for (key, value) in map {
+        let new = new_name(&key)?;
+        if KEY_LIMIT < new.len() {
+            return Err(too_long());
         }
-    });
-    entries.collect()
+        if let Some((other, _)) = renamed.get(&new).filter(|(_, other)| !new.is_empty() && *other != value) {
+            return Err(invalid(format!(
+                "the keys \"{other:.253}\" and \"{key:.253}\" both getting the name \"{new:.253}\""
+            )));
+        }
+        meter.keep(new.len().saturating_sub(key.len()))?;
+        renamed.insert(new, (key, value));
+    }
+    Ok(renamed.into_iter().map(|(new, (_, value))| (new, value)).collect())
 }
 
 fn invalid(message: String) -> Error {
@@ -211,7 +223,25 @@ mod tests {
         };
         assert!(rewrite("db_$2_v2").unwrap_err().contains("write ${1}_a"));
         assert_eq!(rewrite("db_${2}_v2").unwrap(), ["db_b_v2=1", "db_c_v2=2"]);
-        assert_eq!(rewrite("$1-$$2a").unwrap(), ["a-$2a=2"]);
+        assert_eq!(rewrite("$2-$$2a").unwrap(), ["b-$2a=1", "c-$2a=2"]);
+        assert!(rewrite("$2_v2").unwrap_err().contains("write ${1}_a"));
+    }
+
+    #[test]
+    fn two_values_cannot_get_one_name() {
+        let keys = |staging| [("prod-password", "canary-1"), ("staging-password", staging)];
+        let regexp = |target| json!([{"regexp": {"source": "(.*)-(.*)", "target": target}}]);
+        for rewrites in [regexp("$2"), json!([{"transform": {"template": "password"}}])] {
+            let error = check(rewrites.clone(), &keys("canary-2")).unwrap_err();
+            assert!(
+                error.ends_with(
+                    r#"the keys "prod-password" and "staging-password" both getting the name "password""#
+                ),
+                "{error}"
+            );
+            assert_eq!(check(rewrites, &keys("canary-1")).unwrap(), ["password=canary-1"]);
+        }
+        assert!(check(regexp(""), &keys("canary-2")).is_ok(), "an empty name drops a key");
     }
 
     #[test]

@@ -12,7 +12,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 
 /// The provider label of call metrics.
 const LABEL: &str = "AKEYLESSLESS/SecretsManager";
@@ -24,6 +26,12 @@ pub struct Akeyless;
 impl StoreBackend for Akeyless {
     const KEY: &'static str = "akeyless";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Limited("not of a dynamic secret"),
+        metadata: Support::Rejected,
+        tags: Support::Limited("their values are the tags"),
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

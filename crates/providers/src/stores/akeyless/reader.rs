@@ -11,8 +11,8 @@ use super::api::{Api, Item};
 use crate::budget::Listing;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
-    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation, config,
+    Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
 use crate::json::{self, Numbers};
 use crate::pattern::NamePattern;
@@ -28,11 +28,14 @@ struct Page {
 
 #[async_trait]
 impl SecretsClient for Api {
-    async fn fetch(&self, RemoteKey { key, version, .. }: &RemoteKey) -> Result<Document> {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        let key = &remote.key;
+        let version = if remote.is_latest() { Ok(0) } else { remote.version.parse() };
+        let version = version.map_err(|_| config("version must be a number or latest"))?;
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let item =
             self.describe(key).await?.ok_or_else(|| ProviderError::retryable("item does not exist"))?;
-        self.content(key, &item.item_type, version.parse().unwrap_or(0)).await.map(Document::new)
+        self.content(key, &item.item_type, version).await.map(Document::new)
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -53,24 +56,25 @@ impl SecretsClient for Api {
         PropertyRoot::Document
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::NameBeforeTags
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         cloud::require_criteria(find)?;
+        if find.tags.values().any(String::is_empty) {
+            return Err(config("the values of find.tags name Akeyless's tags, so none may be empty"));
+        }
         let pattern = NamePattern::of(find).await?;
         let folder = match find.path.as_deref().map(|path| path.trim_matches('/')) {
             None => String::new(),
             Some("") => "/".to_owned(),
             Some(path) => format!("/{path}/"),
         };
-        let tags =
-            if find.name.is_some() { vec![String::new()] } else { find.tags.values().cloned().collect() };
-        let mut names = BTreeSet::new();
+        // A listing takes one tag, and an item needs them all.
+        let mut tags = find.tags.values().map(String::as_str);
         let mut listing = Listing::default();
+        let mut names =
+            BTreeSet::from_iter(self.list(&folder, tags.next().unwrap_or_default(), &mut listing).await?);
         for tag in tags {
-            names.extend(self.list(&folder, &tag, &mut listing).await?);
+            let tagged = BTreeSet::from_iter(self.list(&folder, tag, &mut listing).await?);
+            names.retain(|name| tagged.contains(name));
         }
         names.retain(|name| name.starts_with(&folder));
         let read = |key| async move {
@@ -101,6 +105,9 @@ impl Api {
             STATIC_SECRET => ("get-secret-value", versioned(json!({"names": [name]}))),
             "ROTATED_SECRET" => ("get-rotated-secret-value", versioned(json!({"names": name}))),
             "CERTIFICATE" => ("get-certificate-value", versioned(json!({"name": name}))),
+            "DYNAMIC_SECRET" if version != 0 => {
+                return Err(config("a dynamic secret has no versions; remove version"));
+            }
             "DYNAMIC_SECRET" => ("get-dynamic-secret-value", json!({"name": name})),
             _ => return Err(config(format!("invalid item type: {kind}"))),
         };

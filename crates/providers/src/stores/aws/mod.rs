@@ -22,8 +22,8 @@ use spec::{Deletion, SessionTagsPolicy, StoreService};
 use super::cloud::{self, Tags};
 use crate::budget::Listing;
 use crate::contract::{
-    Address, Capabilities, Clients, Document, EventSource, Find, NameFilter, ProviderContext, RemoteRef,
-    Result, Scope, SecretMap, StoreBackend, config,
+    Address, Capabilities, Clients, Document, EventSource, Find, NameFilter, PropertySupport,
+    ProviderContext, RemoteRef, Result, Scope, SecretMap, Selectors, StoreBackend, config,
 };
 use crate::credentials::aws::{Api, Auth, Identity, Service, Session, check_region};
 
@@ -37,6 +37,16 @@ pub struct Aws;
 impl StoreBackend for Aws {
     const KEY: &'static str = "aws";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[
+        Selectors { variant: "service: SecretsManager", ..Selectors::ALL },
+        Selectors { variant: "service: ParameterStore", ..Selectors::ALL },
+        Selectors {
+            variant: "service: CertificateManager",
+            property: PropertySupport::Rejected,
+            extract_property: PropertySupport::Rejected,
+            ..Selectors::KEY_ONLY
+        },
+    ];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -50,6 +60,14 @@ impl StoreBackend for Aws {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         check_region(&spec.region).ok().map(|()| service(spec).url(&spec.region))
+    }
+
+    fn selectors(spec: &Spec) -> Selectors {
+        Self::SELECTORS[match spec.service {
+            StoreService::SecretsManager => 0,
+            StoreService::ParameterStore => 1,
+            StoreService::CertificateManager => 2,
+        }]
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -14,7 +14,7 @@ pub use spec::Spec;
 use super::cloud;
 use crate::contract::{
     Address, Capabilities, Clients, Diagnosis, EventSource, Find, NameFilter, ProviderContext, Rejection,
-    Result, Scope, StoreBackend, config,
+    Result, Scope, Selectors, StoreBackend, config,
 };
 
 /// The `azurekv` provider.
@@ -24,6 +24,7 @@ pub(crate) struct AzureKeyVault;
 impl StoreBackend for AzureKeyVault {
     const KEY: &'static str = "azurekv";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors::ALL];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

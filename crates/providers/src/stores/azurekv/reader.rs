@@ -64,11 +64,12 @@ impl SecretsClient for Client {
 
     fn value(&self, document: &Document, reference: &RemoteRef) -> Result<SecretBytes> {
         let RemoteRef { remote, property } = reference;
-        if property.is_empty() || (!remote.metadata && Object::parse(&remote.key)?.kind == Kind::Certificate)
-        {
+        if property.is_empty() {
             Ok(SecretBytes::clone(&document.content))
         } else if remote.metadata {
             tag(&stored_tags(document), property)
+        } else if Object::parse(&remote.key)?.kind == Kind::Certificate {
+            Err(config("a certificate has no properties; remove property"))
         } else {
             select(document.text()?, property, &remote.key)
         }
@@ -104,7 +105,9 @@ impl SecretsClient for Client {
             let is_tagged = find.tags.iter().all(|(name, value)| item["tags"][name] == *value);
             is_tagged && item["attributes"]["enabled"] != false
         };
-        let names = pattern.select(self.list_secrets(is_wanted).await?).await?;
+        let mut names = self.list_secrets(is_wanted).await?;
+        names.retain(|name| find.is_in_path(name));
+        let names = pattern.select(names).await?;
         cloud::read_all(names, |key| self.read(RemoteKey { key, ..RemoteKey::default() })).await
     }
 

@@ -10,7 +10,7 @@ use crate::absence::absent_if;
 use crate::budget::Listing;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
-    Cause, Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    Cause, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
     SecretsClient, Validation, config,
 };
 use crate::https::segment;
@@ -114,10 +114,6 @@ impl SecretsClient for Api {
         PropertyRoot::Document
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::OnlyName
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if find.name.as_deref().is_none_or(str::is_empty) {
             return Err(config("find requires name.regexp"));
@@ -126,7 +122,8 @@ impl SecretsClient for Api {
         let secrets = self.list().await?;
         let mut ids = Vec::new();
         for secret in secrets {
-            if pattern.matches(secret.name.as_deref().unwrap_or_default()).await? {
+            let name = secret.name.as_deref().unwrap_or_default();
+            if find.is_in_path(name) && pattern.matches(name).await? {
                 ids.push(secret.secret_ref.rsplit('/').next().unwrap_or_default().to_owned());
             }
         }

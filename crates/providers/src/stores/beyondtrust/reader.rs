@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use super::api::{Api, titled};
 use crate::client::Method;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::stores::cloud::{malformed, or, string};
@@ -37,10 +37,6 @@ impl SecretsClient for Api {
 
     fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap> {
         Err(config("extract is not supported by BeyondTrust Password Safe"))
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by BeyondTrust Password Safe"))
     }
 
     async fn validate(&self) -> Result<Validation> {

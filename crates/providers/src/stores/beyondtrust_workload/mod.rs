@@ -8,7 +8,10 @@ pub(crate) use client::Client;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 use crate::credentials::identifiers::is_uuid;
 
 /// The `beyondtrustworkloadcredentials` provider.
@@ -18,6 +21,12 @@ pub struct BeyondTrustWorkload;
 impl StoreBackend for BeyondTrustWorkload {
     const KEY: &'static str = "beyondtrustworkloadcredentials";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Rejected,
+        metadata: Support::Rejected,
+        extract_property: PropertySupport::Shared,
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

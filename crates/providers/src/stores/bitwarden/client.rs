@@ -180,9 +180,6 @@ impl SecretsClient for Client {
 
     /// As upstream, names each value by its ID.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        if find.path.as_ref().is_some_and(|path| !path.is_empty()) || !find.tags.is_empty() {
-            return Err(config("Bitwarden has no paths or tags; select the secrets with find.name"));
-        }
         let pattern = NamePattern::of(find).await?;
         let mut found = budget::Found::default();
         for entry in self.list().await? {

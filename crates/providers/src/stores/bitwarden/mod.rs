@@ -7,7 +7,9 @@ mod spec;
 use async_trait::async_trait;
 pub use spec::Spec;
 
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 
 const NO_CA: &str = "Neither CA nor CA bundle is configured; user is expected to provide certificate information via volume mount.";
 
@@ -18,6 +20,7 @@ pub struct Bitwarden;
 impl StoreBackend for Bitwarden {
     const KEY: &'static str = "bitwardensecretsmanager";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors { name: Support::Applied, ..Selectors::KEY_ONLY }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {

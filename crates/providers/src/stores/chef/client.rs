@@ -12,7 +12,7 @@ use super::Spec;
 use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
-    Document, FailureKind, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, FailureKind, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::credentials::jwt::RsaKey;
 use crate::https::segment;
@@ -134,10 +134,6 @@ impl SecretsClient for Client {
             }
         };
         read_all(items, read).await
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by Chef"))
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -9,7 +9,9 @@ use http::Uri;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+};
 use crate::credentials::jwt::RsaKey;
 
 /// The `chef` provider.
@@ -19,6 +21,11 @@ pub struct Chef;
 impl StoreBackend for Chef {
     const KEY: &'static str = "chef";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Rejected,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -8,7 +8,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::cloud::check_namespaces;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 
 /// The `cloudrusm` provider.
 pub struct CloudRu;
@@ -17,6 +20,11 @@ pub struct CloudRu;
 impl StoreBackend for CloudRu {
     const KEY: &'static str = "cloudrusm";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        metadata: Support::Rejected,
+        extract_property: PropertySupport::Shared,
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -8,8 +8,7 @@ use super::api::Api;
 use crate::budget::Listing;
 use crate::client::{PAGE_LIMIT, Response};
 use crate::contract::{
-    Criteria, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::pattern::NamePattern;
@@ -65,10 +64,6 @@ impl SecretsClient for Api {
         members(&self.value(document, remote)?, &format!("unable to unmarshal secret {}", remote.remote.key))
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::NameBeforeTags
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let pattern = NamePattern::of(find).await?;
         let mut ids = Vec::new();
@@ -79,7 +74,9 @@ impl SecretsClient for Api {
             for resource in &resources {
                 let id = resource.id.splitn(3, ':').last().unwrap_or_default();
                 let is_set = |(name, value): (&String, &String)| resource.has(name, value);
-                if pattern.matches(id).await? && (find.name.is_some() || find.tags.iter().all(is_set)) {
+                // Every variable is in a folder, if only in the root policy.
+                let is_in_path = find.is_in_path(&format!("/{id}"));
+                if is_in_path && find.tags.iter().all(is_set) && pattern.matches(id).await? {
                     ids.push(listing.name(id)?);
                 }
             }

@@ -10,7 +10,9 @@ use spec::Login;
 pub use spec::Spec;
 
 use super::cloud::check_namespaces;
-use crate::contract::{Address, Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Address, Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 
 const NO_JWT: &str = "must specify Auth.Jwt.SecretRef or Auth.Jwt.ServiceAccountRef";
 
@@ -21,6 +23,8 @@ pub struct Conjur;
 impl StoreBackend for Conjur {
     const KEY: &'static str = "conjur";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { version: Support::Rejected, metadata: Support::Rejected, ..Selectors::ALL }];
     type Spec = Spec;
 
     /// Checks that the URL and the login method's required fields are set, and that a store of this `scope` may use the

@@ -9,8 +9,8 @@ use super::whitelist::Whitelist;
 use crate::budget::Budget;
 use crate::client::Method;
 use crate::contract::{
-    Cause, Criteria, Document, FailureKind, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef,
-    Result, SecretMap, SecretsClient, Validation, config,
+    Cause, Document, FailureKind, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
 use crate::pattern::NamePattern;
@@ -149,10 +149,6 @@ impl SecretsClient for Client {
         self.map(&self.read(&remote.remote.key, &remote.property).await?, remote)
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::OnlyName
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let pattern = NamePattern::of(find).await?;
         let path = self.collection(self.scope())?;
@@ -160,7 +156,10 @@ impl SecretsClient for Client {
         for object in self.api.list("ListObjects", &path, &self.kind, "").await? {
             let (namespace, name) = (object.namespace, object.name);
             let key = if self.spans_namespaces() { format!("{namespace}/{name}") } else { name.clone() };
-            if pattern.matches(&key).await? && self.whitelist.allows(&namespace, &name, "").await? {
+            if find.is_in_path(&key)
+                && pattern.matches(&key).await?
+                && self.whitelist.allows(&namespace, &name, "").await?
+            {
                 keys.push(key);
             }
         }

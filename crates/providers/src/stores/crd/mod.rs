@@ -10,7 +10,8 @@ use whitelist::Whitelist;
 
 use super::kubernetes::{Kubernetes, check_connection};
 use crate::contract::{
-    Capabilities, Cause, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, StoreBackend, config,
+    Capabilities, Cause, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, Selectors,
+    StoreBackend, Support, config,
 };
 
 /// The `crd` provider.
@@ -20,6 +21,12 @@ pub struct Crd;
 impl StoreBackend for Crd {
     const KEY: &'static str = "crd";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Rejected,
+        metadata: Support::Rejected,
+        tags: Support::Rejected,
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

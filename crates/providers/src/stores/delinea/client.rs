@@ -12,7 +12,7 @@ use super::spec::Spec;
 use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
-    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    Document, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
     SecretsClient, Validation, config,
 };
 use crate::credentials::TokenCache;
@@ -62,9 +62,6 @@ impl Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        if !remote.version.is_empty() {
-            return Err(config("specifying a version is not yet supported"));
-        }
         let segments = remote.key.trim_matches('/').split('/').map(segment).collect::<Result<Vec<_>>>()?;
         // The service also accepts colons as separators.
         let address = url(&self.spec, "secrets", &format!("/{}", segments.join("/").replace("%3A", ":")))?;
@@ -103,10 +100,6 @@ impl SecretsClient for Client {
 
     fn property_root(&self) -> PropertyRoot {
         PropertyRoot::Document
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("getting all secrets is not supported by Delinea DevOps Secrets Vault"))
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -9,8 +9,8 @@ use serde_json::json;
 use super::api::Api;
 use crate::client::Response;
 use crate::contract::{
-    Address, Criteria, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretWriter, SecretsClient, Validation,
 };
 use crate::pattern::NamePattern;
 use crate::stores::cloud::{members, utf8};
@@ -39,10 +39,6 @@ impl SecretsClient for Api {
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         members(&document.content, &format!("unable to unmarshal secret {}", remote.remote.key))
-    }
-
-    fn criteria(&self) -> Criteria {
-        Criteria::OnlyName
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {

@@ -9,7 +9,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, StoreBackend, config,
+    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, Selectors, StoreBackend,
+    Support, config,
 };
 
 const NO_AUTH: &str = "either auth.secretRef or auth.oidcConfig must be specified";
@@ -22,6 +23,8 @@ impl StoreBackend for Doppler {
     const KEY: &'static str = "doppler";
     /// Upstream reports the store as read-only although it can push.
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { name: Support::Applied, path: Support::Applied, ..Selectors::KEY_ONLY }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -7,8 +7,8 @@ use serde_json::{Value as Json, json};
 use super::api::{Api, Location, uuid};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Document, FailureKind, Find, Found, Leftover, ProviderError, Push, PushRef,
-    Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, FailureKind, Found, Leftover, ProviderError, Push, PushRef, Receipt,
+    RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::stores::cloud::{malformed, or, string, utf8};
@@ -121,10 +121,6 @@ impl SecretsClient for Api {
         let values =
             values.filter_map(|(name, value)| Some((name, value.as_str().filter(|text| !text.is_empty())?)));
         Ok(values.map(|(name, value)| (name.to_owned(), value.to_owned().into())).collect())
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by Devolutions Server"))
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -11,9 +11,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{
-    Address, Calls, Capabilities, Clients, Criteria, Destination, Document, Find, Found, Maintenance,
-    NameFilter, PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope,
-    SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
+    Address, Calls, Capabilities, Clients, Destination, Document, Find, Found, Maintenance, NameFilter,
+    PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap,
+    SecretWriter, SecretsClient, Selectors, StoreBackend, Support, Validation, config,
 };
 use crate::pattern::NamePattern;
 use crate::stores::location::backend;
@@ -51,6 +51,8 @@ struct Entry {
 impl StoreBackend for Fake {
     const KEY: &'static str = "fake";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { metadata: Support::Rejected, tags: Support::Rejected, ..Selectors::ALL }];
     const MAINTENANCE: Maintenance = Maintenance::NotMaintained;
     const HAS_SERVER: bool = false;
     type Spec = Spec;
@@ -142,10 +144,6 @@ impl SecretsClient for Client {
         PropertyRoot::Document
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::OnlyName
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError> {
         let found = self.find(find).await;
         self.observed("GetAllSecrets", found)
@@ -222,7 +220,7 @@ impl Client {
         let pattern = NamePattern::new(pattern).await?;
         let mut newest: std::collections::BTreeMap<&str, &Stored> = std::collections::BTreeMap::new();
         for entry in &self.entries {
-            if !pattern.matches(&entry.key).await? {
+            if !find.is_in_path(&entry.key) || !pattern.matches(&entry.key).await? {
                 continue;
             }
             let kept = newest.entry(&entry.key).or_insert(entry);
@@ -231,7 +229,10 @@ impl Client {
             }
         }
         let mut map = SecretMap::new();
-        for key in pattern.select(self.pushed.keys()).await? {
+        for key in pattern
+            .select(Vec::from_iter(self.pushed.keys().into_iter().filter(|key| find.is_in_path(key))))
+            .await?
+        {
             map.extend(self.pushed.get(&key).map(|value| (key, value)));
         }
         map.extend(newest.into_iter().map(|(key, entry)| (key.to_owned(), entry.value.clone())));

@@ -8,9 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
-use crate::contract::{
-    Document, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
-};
+use crate::contract::{Document, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config};
 use crate::stores::cloud::{binary, string};
 
 pub(super) struct Client {
@@ -52,10 +50,6 @@ impl SecretsClient for Client {
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         strings(&self.value(document, remote)?)
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("getting all secrets is currently not supported"))
     }
 
     async fn validate(&self) -> Result<Validation> {

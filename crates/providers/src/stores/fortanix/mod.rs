@@ -8,7 +8,9 @@ use coffer_http::Options;
 pub use spec::Spec;
 
 use super::cloud::or;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+};
 use crate::references::SecretKeySelector;
 
 const API_URL: &str = "https://sdkms.fortanix.com";
@@ -20,6 +22,11 @@ pub struct Fortanix;
 impl StoreBackend for Fortanix {
     const KEY: &'static str = "fortanix";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Applied,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -11,7 +11,7 @@ pub use spec::Spec;
 use super::cloud;
 use crate::contract::{
     Address, Capabilities, Clients, Diagnosis, EventSource, Find, NameFilter, ProviderContext, Rejection,
-    Result, Scope, StoreBackend, agree,
+    Result, Scope, Selectors, StoreBackend, agree,
 };
 
 /// The `gcpsm` provider.
@@ -21,6 +21,7 @@ pub(crate) struct GcpSecretManager;
 impl StoreBackend for GcpSecretManager {
     const KEY: &'static str = "gcpsm";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors::ALL];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -7,8 +7,8 @@ use serde_json::{Value as Json, json};
 use super::client::Client;
 use crate::client::Request;
 use crate::contract::{
-    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation, config,
+    Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
 use crate::pattern::NamePattern;
 use crate::stores::cloud::{self, Tags};
@@ -56,17 +56,12 @@ impl SecretsClient for Client {
         PropertyRoot::Document
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::NameBeforeTags
-    }
-
-    /// As in ESO, tags are ignored when there is a name.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         cloud::require_criteria(find)?;
         let pattern = NamePattern::of(find).await?;
         let path = find.path.as_deref().unwrap_or_default();
         let mut request = Request::get(&self.secrets);
-        let filter = filter(if find.name.is_none() { &find.tags } else { const { &Tags::new() } }, path)?;
+        let filter = filter(&find.tags, path)?;
         if !filter.is_empty() {
             request = request.query("filter", &filter);
         }

@@ -120,6 +120,8 @@ impl Client {
         let mut found = budget::Found::default();
         for owner in owners {
             let variables: Vec<Variable> = self.list("ListVariables", &format!("{owner}/variables")).await?;
+            // Without an environment, several scopes of one owner can apply to a name.
+            let mut scoped = budget::Found::default();
             for Variable { key, value, environment_scope: scope } in variables {
                 let applies = match is_wildcard(&scope) {
                     true => !found.contains_key(&key),
@@ -127,6 +129,13 @@ impl Client {
                 };
                 if applies && pattern.matches(&key).await? {
                     let value = value.ok_or_else(|| config(format!("the variable {key} is hidden")))?;
+                    if !is_wildcard(&scope) {
+                        scoped.insert_unique(
+                            key.clone(),
+                            value.clone().into(),
+                            "set the store's environment",
+                        )?;
+                    }
                     found.insert(key, value.into())?;
                 }
             }
@@ -188,9 +197,7 @@ impl SecretsClient for Client {
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let environment = self.find_environment(&find.tags)?;
-        if find.path.is_some() {
-            return Err(config("'find.path' is not implemented in the GitLab provider"));
-        }
+
         if find.name.is_none() {
             return Err(config("'find.name' is mandatory"));
         }

@@ -7,7 +7,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 
 /// The `gitlab` provider.
 pub struct GitLab;
@@ -16,6 +19,13 @@ pub struct GitLab;
 impl StoreBackend for GitLab {
     const KEY: &'static str = "gitlab";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Applied,
+        name: Support::Applied,
+        tags: Support::Limited("only `environment_scope`"),
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -12,7 +12,7 @@ use super::spec::{Container, Spec};
 use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
-    Document, Find, ProviderContext, RemoteKey, RemoteRef, Result, RetrySettings, SecretMap, SecretsClient,
+    Document, ProviderContext, RemoteKey, RemoteRef, Result, RetrySettings, SecretMap, SecretsClient,
     Validation, config,
 };
 use crate::credentials::TokenCache;
@@ -133,10 +133,6 @@ impl SecretsClient for Client {
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         secret::Secret::new(document, remote)?.map()
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("the ibm provider does not support find"))
     }
 
     async fn validate(&self) -> Result<Validation> {

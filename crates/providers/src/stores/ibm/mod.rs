@@ -8,7 +8,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 
 /// The `ibm` provider.
 pub struct Ibm;
@@ -17,6 +20,12 @@ pub struct Ibm;
 impl StoreBackend for Ibm {
     const KEY: &'static str = "ibm";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        metadata: Support::Limited("only in `extract`"),
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Applied,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

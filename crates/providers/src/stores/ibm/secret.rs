@@ -55,15 +55,28 @@ impl<'a> Secret<'a> {
     }
 
     pub(super) fn value(&self) -> Result<SecretBytes> {
+        if self.remote.remote.metadata {
+            return Err(config("IBM returns metadata only to dataFrom.extract; remove metadataPolicy"));
+        }
+        self.selected_value()
+    }
+
+    fn selected_value(&self) -> Result<SecretBytes> {
         let name = match (self.kind, self.remote.property.as_str()) {
-            ("arbitrary", _) => "payload",
-            ("iam_credentials", _) => "api_key",
-            ("service_credentials", _) => return self.encoded("credentials"),
+            ("arbitrary", "" | "payload" | "arbitrary") => "payload",
+            ("arbitrary", _) => return cloud::value(&Document::new(self.text("payload")?), self.remote),
+            ("iam_credentials", "" | "apikey") => "api_key",
+            ("service_credentials", "credentials") => return self.encoded("credentials"),
+            ("service_credentials", _) => return self.selected("credentials"),
             ("kv", _) => return self.selected("data"),
             ("custom_credentials", _) => return self.selected("credentials_content"),
             (kind, "") => return Err(config(format!("remoteRef.property required for secret type {kind}"))),
             (_, property) => property,
         };
+        self.text(name)
+    }
+
+    fn text(&self, name: &str) -> Result<SecretBytes> {
         match self.attribute(name)? {
             Json::String(text) => Ok(text.into()),
             _ => Err(config(format!("key {name} of secret {} is not a string", self.remote.remote.key))),
@@ -73,6 +86,10 @@ impl<'a> Secret<'a> {
     pub(super) fn map(&self) -> Result<SecretMap> {
         let mut map = if self.remote.remote.metadata { self.metadata() } else { SecretMap::new() };
         let names = extracted(self.kind)?;
+        if !names.is_empty() && !self.remote.property.is_empty() {
+            map.extend(cloud::split(self.selected_value()?, &self.remote.property));
+            return Ok(map);
+        }
         for &name in names {
             let key = match name {
                 "payload" => "arbitrary",
@@ -83,7 +100,7 @@ impl<'a> Secret<'a> {
         }
         if names.is_empty() {
             let invalid = || config("unable to unmarshal secret from JSON: the value is not a JSON object");
-            let object = self.value()?;
+            let object = self.selected_value()?;
             for (name, value) in json::members(cloud::utf8(&object)?).ok_or_else(invalid)? {
                 map.insert(name, json::bytes(value.get(), Numbers::Float).ok_or_else(invalid)?);
             }

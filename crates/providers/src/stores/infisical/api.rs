@@ -31,7 +31,6 @@ pub(super) struct Secret {
     secret_value: String,
     #[serde(default)]
     secret_value_hidden: bool,
-    pub(super) secret_path: Option<String>,
 }
 
 impl Secret {
@@ -81,8 +80,13 @@ impl Api {
 
     /// The absolute folder and the API path of the secret at `key`.
     pub(super) fn locate(&self, key: &str) -> Result<(String, String)> {
-        let (folder, name) = key.rsplit_once('/').unwrap_or(("", key));
-        let base = if key.starts_with('/') { "" } else { &self.spec.secrets_scope.secrets_path };
+        let (folder, name) = key.split_at(key.rfind('/').map_or(0, |slash| slash + 1));
+        Ok((self.folder(folder), format!("v3/secrets/raw/{}", segment(name)?)))
+    }
+
+    /// The absolute form of `folder`, which is relative to the store's unless it starts with a slash.
+    pub(super) fn folder(&self, folder: &str) -> String {
+        let base = if folder.starts_with('/') { "" } else { &self.spec.secrets_scope.secrets_path };
         let mut parts = Vec::new();
         for part in base.split('/').chain(folder.split('/')) {
             match part {
@@ -91,7 +95,7 @@ impl Api {
                 _ => parts.push(part),
             }
         }
-        Ok((format!("/{}", parts.join("/")), format!("v3/secrets/raw/{}", segment(name)?)))
+        format!("/{}", parts.join("/"))
     }
 
     /// The value at `key`. Unless `resolved`, it is the stored text, without imports or expanded references.

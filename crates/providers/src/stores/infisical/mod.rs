@@ -10,7 +10,9 @@ mod writer;
 use async_trait::async_trait;
 pub use spec::Spec;
 
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 
 /// The `infisical` provider.
 pub struct Infisical;
@@ -19,6 +21,12 @@ pub struct Infisical;
 impl StoreBackend for Infisical {
     const KEY: &'static str = "infisical";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Rejected,
+        metadata: Support::Rejected,
+        tags: Support::Rejected,
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

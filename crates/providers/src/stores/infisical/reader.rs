@@ -5,6 +5,7 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 
 use super::api::{Api, Secret, success};
+use crate::budget;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -45,26 +46,28 @@ impl SecretsClient for Api {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        if !find.tags.is_empty() {
-            return Err(config("find by tags not supported"));
-        }
         let pattern = NamePattern::of(find).await?;
-        let prefix = find.path.as_deref().unwrap_or_default();
-        let Listing { secrets, imports } = self.list(true).await?;
-        let mut found = SecretMap::new();
-        // Of equal names, the last own secret wins, and then the first import.
-        for secret in secrets.into_iter().rev().chain(imports.into_iter().flat_map(|import| import.secrets)) {
-            let name = secret.secret_key.clone();
-            let in_path = secret.secret_path.as_deref().unwrap_or_default().starts_with(prefix);
-            if in_path && pattern.matches(&name).await? && !found.contains_key(&name) {
-                found.insert(name, secret.value()?);
+        let folder = self.folder(find.path.as_deref().unwrap_or_default());
+        let Listing { secrets, imports } = self.list(&folder, true).await?;
+
+        let mut found = budget::Found::default();
+        for secret in secrets {
+            if pattern.matches(&secret.secret_key).await? {
+                let remedy = "narrow find.path or find.name, or turn off recursive";
+                found.insert_unique(secret.secret_key.clone(), secret.value()?, remedy)?;
             }
         }
-        Ok(found)
+        // As in Infisical, a folder's own secret hides an imported one. Of those, the first import wins.
+        for secret in imports.into_iter().flat_map(|import| import.secrets) {
+            if !found.contains_key(&secret.secret_key) && pattern.matches(&secret.secret_key).await? {
+                found.insert(secret.secret_key.clone(), secret.value()?)?;
+            }
+        }
+        Ok(found.into_map())
     }
 
     async fn validate(&self) -> Result<Validation> {
-        let listed = self.list(false).await;
+        let listed = self.list(or(&self.spec.secrets_scope.secrets_path, "/"), false).await;
         listed
             .map(|_| Validation::Ready)
             .map_err(|error| error.context("cannot read secrets with provided project scope"))
@@ -76,10 +79,10 @@ impl SecretsClient for Api {
 }
 
 impl Api {
-    async fn list(&self, imports: bool) -> Result<Listing> {
+    async fn list(&self, folder: &str, imports: bool) -> Result<Listing> {
         let scope = &self.spec.secrets_scope;
         let request = self
-            .query("v3/secrets/raw", or(&scope.secrets_path, "/"), scope.expand_secret_references, imports)
+            .query("v3/secrets/raw", folder, scope.expand_secret_references, imports)
             .query("recursive", &scope.recursive.to_string());
         success(self.send("GetSecretsV3", request).await?)?.json()
     }

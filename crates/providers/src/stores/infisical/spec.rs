@@ -28,7 +28,7 @@ pub(super) struct SecretsScope {
     pub(super) project_slug: String,
     /// The environment.
     pub(super) environment_slug: String,
-    /// The folder of relative keys and of `find`.
+    /// The folder of relative keys, and of a `find` without a path.
     #[serde(default = "default_path")]
     pub(super) secrets_path: String,
     /// Makes `find` include subfolders.

@@ -67,17 +67,15 @@ impl SecretsClient for Client {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        if find.name.is_none() || find.path.is_some() || !find.tags.is_empty() {
-            return Err(config("find in Keeper requires 'name' and supports neither 'path' nor 'tags'"));
+        if find.name.is_none() {
+            return Err(config("find in Keeper requires 'name'"));
         }
         let pattern = NamePattern::of(find).await?;
         let mut found = budget::Found::default();
         for record in self.api.list(&[]).await?.records {
             if pattern.matches(record.title()).await? {
-                found.insert(
-                    record.title().to_owned(),
-                    Values::new(self.api.content(&record).await?)?.to_json()?,
-                )?;
+                let value = Values::new(self.api.content(&record).await?)?.to_json()?;
+                found.insert_unique(record.title().to_owned(), value, "give the records different titles")?;
             }
         }
         Ok(found.into_map())

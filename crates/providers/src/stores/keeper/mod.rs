@@ -11,7 +11,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 
 /// The `keepersecurity` provider.
 pub struct Keeper;
@@ -20,6 +23,12 @@ pub struct Keeper;
 impl StoreBackend for Keeper {
     const KEY: &'static str = "keepersecurity";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Applied,
+        name: Support::Applied,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -12,8 +12,8 @@ use super::secret::{Secret, Strings, resource_version};
 use crate::budget::{Budget, Found};
 use crate::client::Method;
 use crate::contract::{
-    Cause, Criteria, Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result,
-    Search, SecretMap, SecretsClient, Validation, config,
+    Cause, Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, Search,
+    SecretMap, SecretsClient, Validation, config,
 };
 use crate::pattern::NamePattern;
 use crate::{go_json, strategies};
@@ -64,22 +64,16 @@ impl SecretsClient for Client {
         PropertyRoot::Member("data")
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::TagsBeforeName
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         self.search(find).await.map(|search| search.values)
     }
 
-    /// Returns the namespace's Secrets that match `find`, each as a JSON object of its values. Tags select by label,
-    /// and take precedence over a pattern for the name.
+    /// Returns the namespace's Secrets that match `find`, each as a JSON object of its values. Tags select by label.
     async fn search(&self, find: &Find) -> Result<Search> {
-        let pattern = match &find.name {
-            _ if !find.tags.is_empty() => NamePattern::new("").await?,
-            Some(name) => NamePattern::new(name).await?,
-            None => return Err(config("unexpected find operator: neither name nor tags are set")),
-        };
+        if find.name.is_none() && find.tags.is_empty() {
+            return Err(config("unexpected find operator: neither name nor tags are set"));
+        }
+        let pattern = NamePattern::of(find).await?;
         let path = secrets_path(&self.namespace)?;
         let selector = selector(&find.tags)?;
         let listed = self.api.list("ListSecrets", &path, "Secret", &selector).await;
@@ -89,7 +83,7 @@ impl SecretsClient for Client {
         let mut unread = BTreeSet::new();
         let mut secret_uids = BTreeMap::new();
         for secret in listed {
-            if pattern.matches(&secret.name).await? {
+            if find.is_in_path(&secret.name) && pattern.matches(&secret.name).await? {
                 secret_uids.insert((self.namespace.clone(), secret.name.clone()), secret.uid);
                 unread.insert(secret.name);
             }
@@ -120,7 +114,7 @@ impl SecretsClient for Client {
             }
         }
         let values = strategies::convert_keys(&find.conversion, found.into_map()).map_err(config)?;
-        Ok(Search { secret_uids, ..Search::new(values, find, self.criteria()) })
+        Ok(Search { values, secret_uids })
     }
 
     async fn current_version(&self, key: &str) -> Result<Option<String>> {

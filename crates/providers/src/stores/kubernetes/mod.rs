@@ -16,7 +16,7 @@ use spec::{Auth, Server};
 use super::cloud::or;
 use crate::contract::{
     Capabilities, Cause, Clients, Destination, Diagnosis, Find, NameFilter, ProviderContext, Rejection,
-    Result, Scope, StoreBackend, config,
+    Result, Scope, Selectors, StoreBackend, Support, config,
 };
 use crate::references::SecretKeySelector;
 
@@ -28,6 +28,7 @@ pub struct Kubernetes;
 impl StoreBackend for Kubernetes {
     const KEY: &'static str = "kubernetes";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors { version: Support::Rejected, ..Selectors::ALL }];
     const WRITES_KUBERNETES_SECRETS: bool = true;
     type Spec = Spec;
 
@@ -52,7 +53,7 @@ impl StoreBackend for Kubernetes {
     }
 
     fn filter_names(find: &Find) -> NameFilter<'_> {
-        NameFilter { pattern: find.name.as_deref().filter(|_| find.tags.is_empty()), ..NameFilter::default() }
+        NameFilter::of(find)
     }
 
     /// Returns the Secret that a push writes. Invalid metadata fails the push itself, so it is read leniently here.

@@ -11,8 +11,8 @@ use prost::Message;
 use super::login::Credentials;
 use crate::client::grpc::{Address, GrpcClient};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::Grant;
@@ -94,10 +94,6 @@ impl SecretsClient for Client {
 
     async fn get_secret(&self, remote: &RemoteRef) -> Result<SecretBytes> {
         self.value(&self.read(&remote.remote, &remote.property).await?, remote)
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by Nebius MysteryBox"))
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -11,7 +11,10 @@ use spec::WorkloadIdentity;
 
 use super::support::require_namespace;
 use crate::client::grpc::{Address, GrpcClient};
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 use crate::references::SecretKeySelector;
 
 /// The `nebiusmysterybox` provider.
@@ -21,6 +24,8 @@ pub struct MysteryBox;
 impl StoreBackend for MysteryBox {
     const KEY: &'static str = "nebiusmysterybox";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { version: Support::Applied, property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -91,9 +91,6 @@ impl SecretsClient for Client {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        if !find.tags.is_empty() {
-            return Err(config("find by tags not supported"));
-        }
         let pattern = NamePattern::of(find).await?;
         let prefix = find.path.as_deref().unwrap_or_default();
         let mut found = self.secrets().await?;

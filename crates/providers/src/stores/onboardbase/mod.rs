@@ -8,7 +8,9 @@ use coffer_http::Options;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 
 const API: &str = "https://public.onboardbase.com/api/v1";
 
@@ -19,6 +21,12 @@ pub struct Onboardbase;
 impl StoreBackend for Onboardbase {
     const KEY: &'static str = "onboardbase";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Rejected,
+        metadata: Support::Rejected,
+        tags: Support::Rejected,
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

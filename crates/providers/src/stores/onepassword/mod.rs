@@ -14,7 +14,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, StoreBackend, config,
+    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, Selectors, StoreBackend,
+    Support, config,
 };
 
 /// The `onepassword` provider.
@@ -24,6 +25,12 @@ pub struct OnePassword;
 impl StoreBackend for OnePassword {
     const KEY: &'static str = "onepassword";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Rejected,
+        metadata: Support::Rejected,
+        tags: Support::Limited("their keys are the tags"),
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -15,9 +15,6 @@ use crate::pattern::NamePattern;
 #[async_trait]
 impl SecretsClient for Connect {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        if !remote.version.is_empty() {
-            return Err(config("'remoteRef.version' is not implemented in the 1Password provider"));
-        }
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let response = self.find_item(&remote.key).await?.ok_or_else(|| {
             let message = format!("key not found in 1Password Vaults: {} in: {:?}", remote.key, self.vaults);
@@ -73,15 +70,18 @@ impl SecretsClient for Connect {
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let pattern = NamePattern::of(find).await?;
-        // As upstream, a search by tags covers only the first vault.
-        let vault_count = if find.tags.is_empty() { self.vaults.len() } else { 1 };
+
         let mut found = budget::Found::default();
-        for name in self.vaults.iter().take(vault_count) {
+        for name in &self.vaults {
             let mut items: Vec<Item> =
                 self.get("ListItems", &self.vault(name).await?.items_path()?).await?.json()?;
             items.retain(|item| selects(find, item));
+            let mut in_vault = budget::Found::default();
             for summary in &items {
-                self.collect(summary, &pattern, &mut found).await?;
+                self.collect(summary, &pattern, &found, &mut in_vault).await?;
+            }
+            for (label, value) in in_vault.into_map() {
+                found.insert(label, value)?;
             }
         }
         Ok(found.into_map())
@@ -96,17 +96,24 @@ impl SecretsClient for Connect {
 }
 
 impl Connect {
-    /// Adds the matching files and fields of an item. The first value of a name wins.
-    async fn collect(&self, summary: &Item, pattern: &NamePattern, found: &mut budget::Found) -> Result<()> {
+    /// Adds the matching files and fields of an item to `found`, except the names that an `earlier` vault has.
+    async fn collect(
+        &self,
+        summary: &Item,
+        pattern: &NamePattern,
+        earlier: &budget::Found,
+        found: &mut budget::Found,
+    ) -> Result<()> {
+        const REMEDY: &str = "name one item in find.path, or narrow find.name";
         for file in summary.files("") {
-            if pattern.matches(&file.name).await? && !found.contains_key(&file.name) {
-                found.insert(file.name.clone(), self.download(file).await?)?;
+            if pattern.matches(&file.name).await? && !earlier.contains_key(&file.name) {
+                found.insert_unique(file.name.clone(), self.download(file).await?, REMEDY)?;
             }
         }
         let item: Item = self.get("GetItem", &summary.path()?).await?.json()?;
         for (label, value) in pattern.select_values(item.fields("")?).await? {
-            if !found.contains_key(&label) {
-                found.insert(label, value)?;
+            if !earlier.contains_key(&label) {
+                found.insert_unique(label, value, REMEDY)?;
             }
         }
         Ok(())
@@ -114,10 +121,8 @@ impl Connect {
 }
 
 fn selects(find: &Find, item: &Item) -> bool {
-    if find.tags.is_empty() {
-        return find.path.as_ref().is_none_or(|title| *title == item.title);
-    }
-    item.tags.as_ref().is_some_and(|tags| find.tags.keys().all(|tag| tags.contains(tag)))
+    find.path.as_ref().is_none_or(|title| *title == item.title)
+        && find.tags.keys().all(|tag| item.tags.iter().flatten().any(|own| own == tag))
 }
 
 fn parse(document: &Document) -> Result<Item> {

@@ -128,7 +128,6 @@ impl Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        reject_version(remote)?;
         if let Some(id) = &self.environment {
             return self
                 .variables(id)
@@ -157,7 +156,6 @@ impl SecretsClient for Client {
     }
 
     async fn get_secret_map(&self, remote: &RemoteRef) -> Result<SecretMap> {
-        reject_version(&remote.remote)?;
         let property = remote.property.as_str();
         if let Some(id) = &self.environment {
             let mut variables = self.variables(id).await?;
@@ -186,10 +184,12 @@ impl SecretsClient for Client {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        if let Some(id) = &self.environment {
-            return self.variables(id).await;
-        }
         let pattern = NamePattern::of(find).await?;
+        if let Some(id) = &self.environment {
+            let mut variables = self.variables(id).await?;
+            variables.retain(|name, _| find.is_in_path(name));
+            return pattern.select_values(variables).await;
+        }
         let mut found = budget::Found::default();
         for Overview { id, title, tags } in self.list(Freshness::Cached).await? {
             if find.path.as_ref().is_none_or(|path| *path == title)
@@ -238,13 +238,6 @@ fn add(map: &mut SecretMap, label: &str, value: SecretBytes) -> Result<()> {
 
 pub(super) fn ambiguous(label: &str) -> ProviderError {
     config(format!("found multiple labels with the same key '{label}'"))
-}
-
-fn reject_version(remote: &RemoteKey) -> Result<()> {
-    if remote.version.is_empty() {
-        return Ok(());
-    }
-    Err(config("'remoteRef.version' is not implemented in the 1Password SDK provider"))
 }
 
 /// The error for a missing item. It is not [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound), because upstream applies no deletion policy

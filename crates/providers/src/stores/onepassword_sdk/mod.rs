@@ -17,7 +17,10 @@ pub use wasm::WasmCore;
 use self::cache::Cache;
 use self::client::Client;
 use self::session::Session;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 
 /// The `onepasswordSDK` store.
 pub struct OnePasswordSdk;
@@ -26,12 +29,33 @@ pub struct OnePasswordSdk;
 impl StoreBackend for OnePasswordSdk {
     const KEY: &'static str = "onepasswordSDK";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[
+        Selectors {
+            variant: "vault",
+            extract_property: PropertySupport::Applied,
+            name: Support::Applied,
+            path: Support::Applied,
+            tags: Support::Limited("their keys are the tags"),
+            ..Selectors::KEY_ONLY
+        },
+        Selectors {
+            variant: "environment",
+            extract_property: PropertySupport::Applied,
+            name: Support::Applied,
+            path: Support::Applied,
+            ..Selectors::KEY_ONLY
+        },
+    ];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
         check(spec, scope)
             .map_err(|error| error.context("received invalid 1PasswordSdk SecretStore resource"))?;
         Ok(Vec::new())
+    }
+
+    fn selectors(spec: &Spec) -> Selectors {
+        Self::SELECTORS[usize::from(!spec.environment.is_empty())]
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -16,7 +16,7 @@ use crate::client::Method;
 use crate::contract::{
     Capabilities, Clients, Document, FailureKind, Find, NameFilter, PropertyRoot, ProviderContext,
     ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretWriter,
-    SecretsClient, StoreBackend, Validation, config,
+    SecretsClient, Selectors, StoreBackend, Support, Validation, config,
 };
 use crate::pattern::NamePattern;
 
@@ -28,6 +28,12 @@ pub struct OpenBao;
 impl StoreBackend for OpenBao {
     const KEY: &'static str = "openBao";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Limited("only in KV v2"),
+        metadata: Support::Rejected,
+        tags: Support::Rejected,
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -72,7 +78,7 @@ impl SecretsClient for Client {
         if !version.is_empty() && version.parse::<i64>().is_err() {
             return Err(config(format!("invalid Ref.Version: parsing {version:?}: invalid syntax")));
         }
-        required(self.engine.fetch(&RemoteKey { metadata: false, ..remote.clone() }).await, &remote.key)
+        required(self.engine.fetch(remote).await, &remote.key)
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -91,9 +97,6 @@ impl SecretsClient for Client {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        if !find.tags.is_empty() {
-            return Err(config("tag based search is not implemented"));
-        }
         let Some(pattern) = &find.name else { return Err(config("find.name must be set")) };
         let pattern = NamePattern::new(pattern).await?;
         let folder = find.path.as_deref().unwrap_or_default();

@@ -11,8 +11,8 @@ use super::api::Api;
 use crate::budget::Listing;
 use crate::client::{Method, PAGE_LIMIT, Request};
 use crate::contract::{
-    Address, Criteria, Destination, Document, Find, Found, PropertyRoot, ProviderError, Push, PushRef,
-    RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, PropertyRoot, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::pattern::NamePattern;
@@ -57,20 +57,20 @@ impl SecretsClient for Api {
         PropertyRoot::Document
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::NameBeforeTags
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if find.name.is_none() && find.tags.is_empty() && find.path.is_none() {
+            return Err(config("find requires name, tags or path"));
+        }
         let pattern = NamePattern::of(find).await?;
         let mut names = Vec::new();
         for summary in self.list().await? {
             let name = string(&summary, "secretName")?;
-            let matches = match find.name {
-                Some(_) => pattern.matches(name).await?,
-                None => find.tags.iter().any(|(tag, value)| summary["freeformTags"][tag] == *value),
-            };
-            if matches && summary["timeOfDeletion"].is_null() {
+            let is_tagged = find.tags.iter().all(|(tag, value)| summary["freeformTags"][tag] == *value);
+            if is_tagged
+                && summary["timeOfDeletion"].is_null()
+                && find.is_in_path(name)
+                && pattern.matches(name).await?
+            {
                 names.push(name.to_owned());
             }
         }

@@ -11,7 +11,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 
 /// The provider label of call metrics.
 const LABEL: &str = "Oracle";
@@ -23,6 +25,7 @@ pub struct Oracle;
 impl StoreBackend for Oracle {
     const KEY: &'static str = "oracle";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors { metadata: Support::Rejected, ..Selectors::ALL }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -10,9 +10,8 @@ use serde_json::{Map, Value as Json};
 use super::api::Api;
 use crate::client::{Method, Request, Response};
 use crate::contract::{
-    Address, Criteria, Destination, Document, Find, Found, Leftover, PropertyRoot, ProviderError, Push,
-    PushRef, Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation,
-    config,
+    Address, Destination, Document, Find, Found, Leftover, PropertyRoot, ProviderError, Push, PushRef,
+    Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
 use crate::pattern::NamePattern;
@@ -25,10 +24,7 @@ type Members = BTreeMap<String, String>;
 
 #[async_trait]
 impl SecretsClient for Api {
-    async fn fetch(&self, RemoteKey { key, version, metadata }: &RemoteKey) -> Result<Document> {
-        if *metadata {
-            return Err(config("fetch metadata policy not supported"));
-        }
+    async fn fetch(&self, RemoteKey { key, version, .. }: &RemoteKey) -> Result<Document> {
         let number = (!version.is_empty()).then(|| version.parse()).transpose();
         let number = number.map_err(|_| config(format!("invalid secret version {version:?}")))?;
         let found = self.read(key, number, Numbers::Float).await;
@@ -62,10 +58,6 @@ impl SecretsClient for Api {
 
     fn property_root(&self) -> PropertyRoot {
         PropertyRoot::Document
-    }
-
-    fn criteria(&self) -> Criteria {
-        Criteria::OnlyName
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {

@@ -7,7 +7,9 @@ mod spec;
 use async_trait::async_trait;
 pub use spec::Spec;
 
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 use crate::credentials::identifiers::is_uuid;
 
 /// The `ovh` provider.
@@ -17,6 +19,8 @@ pub struct Ovh;
 impl StoreBackend for Ovh {
     const KEY: &'static str = "ovh";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { metadata: Support::Rejected, tags: Support::Rejected, ..Selectors::ALL }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {

@@ -10,8 +10,7 @@ use super::api::Api;
 use super::key::Key;
 use crate::budget;
 use crate::contract::{
-    Criteria, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::credentials::identifiers::is_uuid;
 use crate::go_json;
@@ -47,10 +46,6 @@ impl SecretsClient for Api {
         Err(config("extract is not supported by Passbolt"))
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::OnlyName
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if find.name.as_deref().is_none_or(str::is_empty) {
             return Err(config("missing: find.name.regexp"));
@@ -61,7 +56,8 @@ impl SecretsClient for Api {
         let resources = self.get("ListResources", "resources.json").await?;
         for resource in resources.as_array().ok_or_else(|| malformed("body"))? {
             let metadata = self.metadata(resource, &mut keys).await?;
-            if pattern.matches(text(&metadata["name"])).await? {
+            let name = text(&metadata["name"]);
+            if find.is_in_path(name) && pattern.matches(name).await? {
                 found.insert(string(resource, "id")?.to_owned(), self.read(resource, &metadata).await?)?;
             }
         }

@@ -10,7 +10,8 @@ use coffer_http::Tls;
 pub use spec::Spec;
 
 use crate::contract::{
-    Capabilities, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, StoreBackend, config,
+    Capabilities, Clients, Diagnosis, PropertySupport, ProviderContext, Rejection, Result, Scope, Selectors,
+    StoreBackend, Support, config,
 };
 
 /// The `passbolt` provider.
@@ -20,6 +21,12 @@ pub struct Passbolt;
 impl StoreBackend for Passbolt {
     const KEY: &'static str = "passbolt";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        property: PropertySupport::Applied,
+        name: Support::Applied,
+        path: Support::Applied,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(Spec { auth, host, .. }: &Spec, _: &Scope) -> Result<Vec<String>> {

@@ -12,7 +12,7 @@ use super::{Spec, base, credentials};
 use crate::absence::absent_if;
 use crate::client::{HttpClient, Request, Response};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Document, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
 };
 use crate::credentials::TokenCache;
@@ -147,10 +147,6 @@ impl SecretsClient for Client {
             Ok((name.to_owned(), value.to_owned().into()))
         };
         FIELDS.split(' ').map(field).collect()
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by Password Depot"))
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -9,7 +9,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_or_ignore_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+};
 use crate::credentials::oauth::is_host_label;
 use crate::references::SecretKeySelector;
 
@@ -20,6 +22,8 @@ pub struct PasswordDepot;
 impl StoreBackend for PasswordDepot {
     const KEY: &'static str = "passworddepot";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -5,9 +5,7 @@ use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use crate::client::{HttpClient, Request};
-use crate::contract::{
-    Document, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
-};
+use crate::contract::{Document, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation};
 use crate::https::segment;
 use crate::stores::cloud::string;
 
@@ -39,10 +37,6 @@ impl SecretsClient for Client {
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         Ok(SecretMap::from([(remote.remote.key.clone(), self.value(document, remote)?)]))
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by Previder"))
     }
 
     async fn validate(&self) -> Result<Validation> {

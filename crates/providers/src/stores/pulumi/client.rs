@@ -11,7 +11,7 @@ use super::definition::{self, Stored};
 use super::spec::{Login, Spec};
 use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
+    Address, Destination, Document, Found, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
     RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::credentials::TokenCache;
@@ -158,10 +158,6 @@ impl SecretsClient for Client {
             Ok((name, value))
         });
         entries.collect()
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("getting all secrets is currently not supported by Pulumi"))
     }
 
     async fn validate(&self) -> Result<Validation> {

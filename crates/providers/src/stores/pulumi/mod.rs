@@ -9,7 +9,9 @@ use spec::Login;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+};
 
 /// The `pulumi` provider.
 pub struct Pulumi;
@@ -19,6 +21,11 @@ impl StoreBackend for Pulumi {
     const KEY: &'static str = "pulumi";
     /// Upstream reports the store as read-only although it can push.
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        property: PropertySupport::Rejected,
+        extract_property: PropertySupport::Rejected,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -9,7 +9,9 @@ pub use spec::Spec;
 
 use super::cloud::or;
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+};
 use crate::credentials::identifiers::is_uuid;
 use crate::credentials::oauth::is_host_label;
 
@@ -22,6 +24,11 @@ pub struct Scaleway;
 impl StoreBackend for Scaleway {
     const KEY: &'static str = "scaleway";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        metadata: Support::Rejected,
+        tags: Support::Limited("their keys are the tags"),
+        ..Selectors::ALL
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

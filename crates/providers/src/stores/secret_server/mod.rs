@@ -10,7 +10,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+};
 
 const NO_AUTH: &str = "either token, or both username and password, must be set";
 
@@ -21,6 +23,11 @@ pub struct SecretServer;
 impl StoreBackend for SecretServer {
     const KEY: &'static str = "secretserver";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Applied,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

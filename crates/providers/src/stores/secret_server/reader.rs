@@ -10,7 +10,7 @@ use super::api::Api;
 use super::secret::{attach, content, encode, is_named, member, normalize, text};
 use crate::client::{Method, PAGE_LIMIT, Request};
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::json::{self, Numbers};
@@ -111,10 +111,7 @@ impl Api {
 
 #[async_trait]
 impl SecretsClient for Api {
-    async fn fetch(&self, RemoteKey { key, version, .. }: &RemoteKey) -> Result<Document> {
-        if !version.is_empty() {
-            return Err(config("specifying a version is not supported"));
-        }
+    async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
         // Not `NotFound`: upstream applies the deletion policy only to a missing property.
         let missing = || ProviderError::retryable(format!("secret {key:?} not found"));
         let mut secret = self.locate(key, None).await?.ok_or_else(missing)?;
@@ -155,10 +152,6 @@ impl SecretsClient for Api {
         };
         let fields = || items.iter().map(|item| (name(item), content(item))).collect();
         Ok(object(&content(&secret["Items"][0])).unwrap_or_else(fields))
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("getting all secrets is not supported by Delinea Secret Server"))
     }
 
     async fn validate(&self) -> Result<Validation> {

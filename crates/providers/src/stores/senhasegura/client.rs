@@ -10,8 +10,8 @@ use serde_json::{Value as Json, json};
 use super::spec::Auth;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, grant};
@@ -99,10 +99,6 @@ impl SecretsClient for Client {
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
         let values = parse(document)?.into_iter().flatten().flatten().flatten();
         Ok(values.map(|(name, value)| (name, value.unwrap_or_default().into())).collect())
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("getting all secrets is not supported by senhasegura"))
     }
 
     async fn validate(&self) -> Result<Validation> {

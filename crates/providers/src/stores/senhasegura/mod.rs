@@ -7,7 +7,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::unverified;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+};
 
 /// The `senhasegura` provider.
 pub struct Senhasegura;
@@ -16,6 +18,8 @@ pub struct Senhasegura;
 impl StoreBackend for Senhasegura {
     const KEY: &'static str = "senhasegura";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {

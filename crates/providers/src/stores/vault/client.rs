@@ -10,8 +10,8 @@ use super::{Api, kv, lease};
 use crate::budget::Listing;
 use crate::client::Method;
 use crate::contract::{
-    Criteria, Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result,
-    SecretMap, SecretsClient, Validation, config, fetched_version,
+    Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config, fetched_version,
 };
 use crate::pattern::NamePattern;
 
@@ -35,14 +35,12 @@ impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         if !remote.metadata {
             let path = self.mount.data(&remote.key)?;
-            let Some(body) = self.read(&path, &remote.version).await? else {
+            let Some(body) = self.read_version(&path, remote).await? else {
                 return Err(self.absence(&path).await);
             };
             return kv::data_document(&body, self.mount.versioned);
         }
-        if !self.mount.versioned {
-            return Err(config("cannot perform metadata fetch operations with kv version v1"));
-        }
+
         let path = self.mount.metadata(&remote.key)?;
         let Some(body) = self.read(&path, "").await? else {
             // As in ESO, missing metadata does not trigger the deletion policy.
@@ -58,7 +56,7 @@ impl SecretsClient for Client {
             return Ok((self.fetch(remote).await?, None));
         }
         let start = self.api.context().clock().now();
-        let body = self.read(&self.mount.data(&remote.key)?, &remote.version).await?;
+        let body = self.read_version(&self.mount.data(&remote.key)?, remote).await?;
         let body = body.ok_or_else(ProviderError::not_found)?;
         let document =
             Document { changes: lease::next_rotation(&body, start), ..kv::data_document(&body, false)? };
@@ -77,27 +75,12 @@ impl SecretsClient for Client {
         PropertyRoot::Document
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::NameBeforeTags
-    }
-
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        if !find.tags.is_empty() && !self.mount.versioned {
-            return Err(config("cannot perform find by tag operations with kv version v1"));
-        }
         let pattern = NamePattern::of(find).await?;
         let mut wanted = Vec::new();
         // The path is not cleaned: its spelling is part of the resulting keys.
         for name in self.walk(find.path.as_ref().map(|path| format!("{path}/")).unwrap_or_default()).await? {
-            let matches = match &find.name {
-                Some(_) => pattern.matches(&name).await?,
-                None if find.tags.is_empty() => true,
-                None => {
-                    let metadata = self.metadata(&name).await?;
-                    find.tags.iter().all(|(tag, value)| metadata.get(tag) == Some(value))
-                }
-            };
-            if matches {
+            if pattern.matches(&name).await? && self.has_tags(&name, find).await? {
                 wanted.push((name.clone(), name));
             }
         }
@@ -173,6 +156,23 @@ impl Client {
     pub(super) async fn metadata(&self, key: &str) -> Result<kv::Metadata> {
         let body = self.read(&self.mount.metadata(key)?, "").await?;
         kv::metadata(&body.ok_or_else(|| config(NO_METADATA))?)
+    }
+
+    async fn has_tags(&self, name: &str, Find { tags, .. }: &Find) -> Result<bool> {
+        if tags.is_empty() {
+            return Ok(true);
+        }
+        let metadata = self.metadata(name).await?;
+        Ok(tags.iter().all(|(tag, value)| metadata.get(tag) == Some(value)))
+    }
+
+    /// Reads the data of `remote`. KV v1 ignores a version, but a store of that kind can still name the `data/` path of
+    /// a KV v2 mount.
+    async fn read_version(&self, path: &str, remote: &RemoteKey) -> Result<Option<SecretBytes>> {
+        if !self.mount.versioned && !remote.is_latest() && !path.split('/').any(|part| part == "data") {
+            return Err(config("KV v1 has no versions; remove version to read the current value"));
+        }
+        self.read(path, &remote.version).await
     }
 
     /// The names of all secrets below `root`.

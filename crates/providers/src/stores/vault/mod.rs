@@ -19,7 +19,8 @@ pub use spec::{Auth, Spec};
 pub(crate) use token::Leases;
 
 use crate::contract::{
-    Address, Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, StoreBackend, config,
+    Address, Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, config,
 };
 use crate::references::SecretKeySelector;
 
@@ -34,6 +35,16 @@ pub struct Vault;
 impl StoreBackend for Vault {
     const KEY: &'static str = "vault";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[
+        Selectors { variant: "version: v2", ..Selectors::ALL },
+        Selectors {
+            variant: "version: v1",
+            version: Support::Limited("only at the `data/` path of a KV v2 mount"),
+            metadata: Support::Rejected,
+            tags: Support::Rejected,
+            ..Selectors::ALL
+        },
+    ];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -67,6 +78,10 @@ impl StoreBackend for Vault {
 
     fn location(spec: &Spec, key: &str) -> Option<String> {
         Mount::of(spec).location(spec, key)
+    }
+
+    fn selectors(spec: &Spec) -> Selectors {
+        Self::SELECTORS[usize::from(!Mount::of(spec).versioned)]
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

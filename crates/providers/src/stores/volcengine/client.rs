@@ -13,7 +13,7 @@ use super::key::AccessKey;
 use super::spec::Spec;
 use crate::client::{HttpClient, Request, Response};
 use crate::contract::{
-    Document, Find, PropertyRoot, ProviderContext, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Document, PropertyRoot, ProviderContext, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
 };
 use crate::credentials::TokenCache;
@@ -136,10 +136,6 @@ impl SecretsClient for Client {
 
     fn property_root(&self) -> PropertyRoot {
         PropertyRoot::Document
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("the volcengine provider does not support find"))
     }
 
     async fn validate(&self) -> Result<Validation> {

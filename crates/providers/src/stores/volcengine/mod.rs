@@ -8,7 +8,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::cloud::check_namespaces;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
+    config,
+};
 use crate::credentials::oauth::is_host_label;
 
 /// The `volcengine` provider.
@@ -18,6 +21,12 @@ pub struct Volcengine;
 impl StoreBackend for Volcengine {
     const KEY: &'static str = "volcengine";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Applied,
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Applied,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

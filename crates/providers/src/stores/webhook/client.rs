@@ -8,8 +8,8 @@ use super::endpoint::{Endpoint, Operation};
 use super::select;
 use crate::budget::{self, Budget};
 use crate::contract::{
-    Address, Destination, Document, FailureKind, Find, Found, Leftover, ProviderError, Push, PushRef,
-    RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, FailureKind, Found, Leftover, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
@@ -82,10 +82,6 @@ impl SecretsClient for Client {
     async fn get_secret_map(&self, remote: &RemoteRef) -> Result<SecretMap> {
         let document = self.read(remote).await?;
         Budget::current().run(self.selection(&document, self.variables(remote), select::map)).await?
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("not implemented: the webhook provider cannot find secrets"))
     }
 
     /// Sends nothing, because no request is safe for every endpoint.

@@ -12,7 +12,8 @@ pub use spec::Spec;
 
 use crate::client::MAX_TIMEOUT;
 use crate::contract::{
-    Capabilities, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, StoreBackend,
+    Capabilities, Clients, Diagnosis, PropertySupport, ProviderContext, Rejection, Result, Scope, Selectors,
+    StoreBackend, Support,
 };
 
 /// The `webhook` provider.
@@ -22,6 +23,12 @@ pub struct Webhook;
 impl StoreBackend for Webhook {
     const KEY: &'static str = "webhook";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = &[Selectors {
+        version: Support::Limited("if a template uses it"),
+        property: PropertySupport::Applied,
+        extract_property: PropertySupport::Applied,
+        ..Selectors::KEY_ONLY
+    }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -37,6 +44,14 @@ impl StoreBackend for Webhook {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(endpoint::origin(&spec.request))
+    }
+
+    fn selectors(spec: &Spec) -> Selectors {
+        let templates = || spec.request.templates().chain([&spec.result.json_path]);
+        let uses = |member| templates().any(|template| may_read(template, member));
+        let property = if uses("property") { PropertySupport::Applied } else { PropertySupport::Shared };
+        let version = if uses("version") { Support::Applied } else { Support::Rejected };
+        Selectors { version, property, extract_property: property, ..Selectors::KEY_ONLY }
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
@@ -57,5 +72,29 @@ impl StoreBackend for Webhook {
     /// 404 does not prove that it checked the credentials.
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
         rejection.is_probe.then_some(Diagnosis::Inconclusive)
+    }
+}
+
+/// Whether `template` may read this member of `.remoteRef`: by its name, or by passing on all of `.remoteRef` or `.`.
+fn may_read(template: &str, member: &str) -> bool {
+    // The operator's flags cannot change the delimiters of a store's templates.
+    let actions = template.split("{{").skip(1).map(|rest| rest.split("}}").next().unwrap_or(rest));
+    let mut words =
+        actions.flat_map(|action| action.split(|it: char| it.is_whitespace() || "()|".contains(it)));
+    words.any(|word| word.contains(member) || word.ends_with(".remoteRef") || matches!(word, "." | "$"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_member_is_read_by_name_or_with_its_parent() {
+        for (template, expected) in [
+            ("/{{.remoteRef.version|upper}}", true),
+            ("{{ toJson .remoteRef }}", true),
+            ("{{ toJson . }}", true),
+            ("/version/{{ .remoteRef.key }}?version=2", false),
+        ] {
+            assert_eq!(super::may_read(template, "version"), expected, "{template}");
+        }
     }
 }

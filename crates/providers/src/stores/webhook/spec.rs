@@ -50,7 +50,11 @@ impl RequestSpec {
 
     /// Whether one of its templates contains `text`.
     pub(crate) fn mentions(&self, text: &str) -> bool {
-        self.headers.values().chain([&self.url, &self.body]).any(|template| template.contains(text))
+        self.templates().any(|template| template.contains(text))
+    }
+
+    pub(super) fn templates(&self) -> impl Iterator<Item = &String> {
+        self.headers.values().chain([&self.url, &self.body])
     }
 
     pub(super) fn ntlm(&self) -> Option<&NtlmSpec> {

@@ -7,8 +7,8 @@ use prost::Message;
 use super::Spec;
 use super::api::{Api, by_id};
 use crate::contract::{
-    Capabilities, Clients, Document, Find, ProviderContext, RemoteKey, RemoteRef, Result, Scope, SecretMap,
-    SecretsClient, StoreBackend, Validation, config,
+    Capabilities, Clients, Document, PropertySupport, ProviderContext, RemoteKey, RemoteRef, Result, Scope,
+    SecretMap, SecretsClient, Selectors, StoreBackend, Support, Validation, config,
 };
 use crate::stores::cloud::malformed;
 
@@ -22,6 +22,8 @@ pub struct CertificateManager;
 impl StoreBackend for CertificateManager {
     const KEY: &'static str = "yandexcertificatemanager";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { version: Support::Applied, property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {
@@ -64,10 +66,6 @@ impl SecretsClient for Client {
         let Content { chain, private_key } = decode(document)?;
         Ok([("chain".to_owned(), chain.join("\n").into()), ("privateKey".to_owned(), private_key.into())]
             .into())
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by Yandex Certificate Manager"))
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -10,8 +10,8 @@ use prost::Message;
 use super::Spec;
 use super::api::{Api, by_id};
 use crate::contract::{
-    Capabilities, Clients, Document, Find, ProviderContext, RemoteKey, RemoteRef, Result, Scope, SecretMap,
-    SecretsClient, StoreBackend, Validation, config,
+    Capabilities, Clients, Document, PropertySupport, ProviderContext, RemoteKey, RemoteRef, Result, Scope,
+    SecretMap, SecretsClient, Selectors, StoreBackend, Support, Validation, config,
 };
 use crate::go_json;
 use crate::stores::cloud::malformed;
@@ -26,6 +26,8 @@ pub struct Lockbox;
 impl StoreBackend for Lockbox {
     const KEY: &'static str = "yandexlockbox";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const SELECTORS: &'static [Selectors] =
+        &[Selectors { version: Support::Applied, property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {
@@ -69,10 +71,6 @@ impl SecretsClient for Client {
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
         entries(document, SecretBytes::new)
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config("find is not supported by Yandex Lockbox"))
     }
 
     async fn validate(&self) -> Result<Validation> {

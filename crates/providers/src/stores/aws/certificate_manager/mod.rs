@@ -17,7 +17,7 @@ use serde_json::{Value as Json, json};
 use super::names::Names;
 use crate::absence::absent_if;
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Document, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
 };
 use crate::credentials::aws::Api;
@@ -103,10 +103,6 @@ impl SecretsClient for CertificateManager {
     /// Rejects `dataFrom.extract`, because a certificate has no keys. It makes no call, whose denial would hide that
     /// reason.
     async fn get_secret_map(&self, _: &RemoteRef) -> Result<SecretMap> {
-        Err(config(UNSUPPORTED))
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
         Err(config(UNSUPPORTED))
     }
 

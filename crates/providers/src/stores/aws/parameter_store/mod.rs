@@ -12,8 +12,8 @@ use super::{extract, listed, tags};
 use crate::absence::absent_if;
 use crate::budget;
 use crate::contract::{
-    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation,
+    Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation,
 };
 use crate::credentials::aws::{Api, Failure};
 use crate::pattern::NamePattern;
@@ -94,17 +94,12 @@ impl SecretsClient for ParameterStore {
         PropertyRoot::Document
     }
 
-    fn criteria(&self) -> Criteria {
-        Criteria::NameBeforeTags
-    }
-
-    /// As in ESO, tags are ignored when there is a name.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         cloud::require_criteria(find)?;
         let pattern = NamePattern::of(find).await?;
         let filter = |key: &str, option, value| json!({"Key": key, "Option": option, "Values": [value]});
         let mut filters: Vec<_> = find.path.iter().map(|path| filter("Path", "Recursive", path)).collect();
-        if find.name.is_none() {
+        if !find.tags.is_empty() {
             filters
                 .extend(find.tags.iter().map(|(key, value)| filter(&format!("tag:{key}"), "Equals", value)));
         } else {

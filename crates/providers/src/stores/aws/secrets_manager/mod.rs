@@ -13,8 +13,8 @@ use super::names::Names;
 use super::spec::Deletion;
 use super::{extract, tags};
 use crate::contract::{
-    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, Search,
-    SecretMap, SecretsClient, Validation,
+    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation,
 };
 use crate::credentials::aws::{Api, Failure};
 use crate::stores::cloud::{self, string};
@@ -26,19 +26,11 @@ pub(super) struct SecretsManager {
     context: ProviderContext,
     /// Held during a push, so that pushes of two properties do not overwrite each other.
     writing: tokio::sync::Mutex<()>,
-    checked: search::Checked,
 }
 
 impl SecretsManager {
     pub(super) fn new(api: Api, names: Names, deletion: Deletion, context: &ProviderContext) -> Self {
-        Self {
-            api,
-            names,
-            deletion,
-            context: context.clone(),
-            writing: tokio::sync::Mutex::default(),
-            checked: search::Checked::default(),
-        }
+        Self { api, names, deletion, context: context.clone(), writing: tokio::sync::Mutex::default() }
     }
 
     async fn read(&self, name: String, version: &str) -> Result<Option<Document>> {
@@ -115,10 +107,6 @@ impl SecretsClient for SecretsManager {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        self.find(find).await.map(|search| search.values)
-    }
-
-    async fn search(&self, find: &Find) -> Result<Search> {
         self.find(find).await
     }
 

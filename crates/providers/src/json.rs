@@ -14,9 +14,9 @@ use serde_json::value::RawValue;
 /// values are parsed without one.
 const MAX_DEPTH: usize = 128;
 
-/// How a JSON number is converted to the bytes of a secret.
+/// How a JSON number is encoded again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Numbers {
+enum Numbers {
     /// The number keeps its original spelling, as with Go's `json.Number`.
     Raw,
     /// The number is rounded to a float64 and printed again, which is Go's default.
@@ -62,8 +62,24 @@ pub(crate) fn member<'a>(members: &'a [(String, &'a RawValue)], name: &str) -> O
     members.iter().rev().find(|(key, _)| key == name).map(|(_, value)| *value)
 }
 
+/// The text of the member `name` of the JSON `object`.
+pub(crate) fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+    members(object)?.into_iter().rfind(|(key, _)| key == name).map(|(_, value)| value.get())
+}
+
 /// Decodes and encodes again as Go does: no space, keys sorted, `<`, `>` and `&` escaped when `html`.
-pub fn canonical(text: &str, numbers: Numbers, html: bool) -> Option<String> {
+/// Numbers keep their text.
+pub fn canonical(text: &str, html: bool) -> Option<String> {
+    encode(text, Numbers::Raw, html)
+}
+
+/// Whether two JSON values are equal once their numbers are rounded to a float64, as a service may store them.
+pub(crate) fn is_same_when_rounded(one: &str, other: &str) -> bool {
+    let rounded = |text| encode(text, Numbers::Float, false);
+    rounded(one).is_some_and(|one| Some(one) == rounded(other))
+}
+
+fn encode(text: &str, numbers: Numbers, html: bool) -> Option<String> {
     let mut out = String::with_capacity(text.len());
     write_canonical(text.trim(), numbers, html, MAX_DEPTH, &mut out)?;
     Some(out)
@@ -148,19 +164,15 @@ pub(crate) fn write_string(text: &str, html: bool, out: &mut String) {
     out.push('"');
 }
 
-/// Converts a JSON value to the bytes of a secret, as upstream's `GetByteValue` does. A string loses its quotes, an
-/// object or array is encoded again, and `null` is empty.
-pub fn bytes(text: &str, numbers: Numbers) -> Option<SecretBytes> {
+/// Converts a JSON value to the bytes of a secret. A string loses its quotes, an object or array is encoded again,
+/// `null` is empty, and a number keeps its text.
+pub fn bytes(text: &str) -> Option<SecretBytes> {
     let text = text.trim();
     let plain = match text.as_bytes().first()? {
         b'"' => string(text)?,
-        b'{' | b'[' => canonical(text, numbers, true)?,
+        b'{' | b'[' => canonical(text, true)?,
         b'n' => String::new(),
-        b't' | b'f' => text.to_owned(),
-        _ => match numbers {
-            Numbers::Raw => text.to_owned(),
-            Numbers::Float => text.parse::<f64>().ok()?.to_string(),
-        },
+        _ => text.to_owned(),
     };
     Some(SecretBytes::from(plain))
 }
@@ -199,29 +211,29 @@ mod tests {
             (r#"{"a":null,"b":true}"#, r#"{"a":null,"b":true}"#, r#"{"a":null,"b":true}"#),
         ];
         for (text, raw, float) in cases {
-            assert_eq!(canonical(text, Numbers::Raw, true).as_deref(), Some(raw), "{text}");
-            assert_eq!(canonical(text, Numbers::Float, true).as_deref(), Some(float), "{text}");
+            assert_eq!(canonical(text, true).as_deref(), Some(raw), "{text}");
+            assert!(is_same_when_rounded(text, float), "{text}");
         }
-        assert_eq!(canonical("\"<\"", Numbers::Raw, false).as_deref(), Some("\"<\""));
+        assert_eq!(canonical("\"<\"", false).as_deref(), Some("\"<\""));
         for bad in ["", "{", "{\"a\":}", "[1,]", &("[".repeat(5000) + &"]".repeat(5000))] {
-            assert_eq!(canonical(bad, Numbers::Raw, false), None, "{bad}");
+            assert_eq!(canonical(bad, false), None, "{bad}");
         }
     }
 
     #[test]
-    fn values_become_bytes_as_upstream() {
+    fn values_become_bytes_without_losing_a_digit() {
         let cases = [
             (r#""x\ny""#, "x\ny"),
             ("true", "true"),
             ("null", ""),
             ("5432", "5432"),
-            ("1e3", "1000"),
-            ("9007199254740993", "9007199254740992"),
+            ("1e3", "1e3"),
+            ("0.10", "0.10"),
+            ("9007199254740993", "9007199254740993"),
             (r#"{"a": "<"}"#, "{\"a\":\"\\u003c\"}"),
         ];
         for (text, expected) in cases {
-            assert_eq!(bytes(text, Numbers::Float).unwrap().expose(), expected.as_bytes(), "{text}");
+            assert_eq!(bytes(text).unwrap().expose(), expected.as_bytes(), "{text}");
         }
-        assert_eq!(bytes("9007199254740993", Numbers::Raw).unwrap().expose(), b"9007199254740993");
     }
 }

@@ -3,7 +3,7 @@
 //! Values live in arenas, so they are `Copy`, a map may contain itself without leaking,
 //! and stored strings are zeroed when the render ends.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 use coffer_types::SecretBytes;
 use typed_arena::Arena;
@@ -28,6 +28,8 @@ pub(crate) struct Context<'a> {
     pub(crate) name: &'a str,
     pub(crate) source: &'a [u8],
     pub(crate) meter: &'a Meter,
+    /// How many hashes without a user name have been salted, so that no two share a salt.
+    pub(crate) salts: Cell<u32>,
     strings: OnceCell<Arena<SecretBytes>>,
     lists: OnceCell<Arena<Vec<Value<'a>>>>,
     maps: OnceCell<Arena<RefCell<Entries<'a>>>>,
@@ -40,6 +42,7 @@ impl<'a> Context<'a> {
             name,
             source,
             meter,
+            salts: Cell::new(0),
             strings: OnceCell::new(),
             lists: OnceCell::new(),
             maps: OnceCell::new(),

@@ -24,13 +24,14 @@ pub struct Engine {
     pub(crate) right: Arc<str>,
     pub(crate) missing_key: MissingKey,
     pub(crate) draws: Option<Draws>,
+    pub(crate) salt_seed: Option<Arc<str>>,
     meter: Option<Meter>,
 }
 
 /// The result of `.name` when the map has no such key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissingKey {
-    /// The render fails: Go's `missingkey=error`.
+    /// The render fails, as with Go's `missingkey=error`. So does printing any other missing value, such as a JSON null.
     #[default]
     Error,
     /// The value prints as `<no value>`: Go's default.
@@ -57,6 +58,7 @@ impl Engine {
             right: "}}".into(),
             missing_key: MissingKey::Error,
             draws: None,
+            salt_seed: None,
             meter: None,
         }
     }
@@ -86,6 +88,13 @@ impl Engine {
     #[must_use]
     pub fn with_draws(&self, draws: &Draws) -> Self {
         Self { draws: Some(draws.clone()), ..self.clone() }
+    }
+
+    /// Returns a copy that derives the salts of password hashes from `seed` instead of drawing them, so that a hash
+    /// changes only with its password. The seed need not be secret, but has to be unique, as an object's UID is.
+    #[must_use]
+    pub fn with_salt_seed(&self, seed: &str) -> Self {
+        Self { salt_seed: Some(seed.into()), ..self.clone() }
     }
 
     /// Starts a series of renders, in which the recorded random calls give the same results again.

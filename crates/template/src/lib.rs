@@ -39,6 +39,7 @@ mod format;
 mod functions;
 pub mod limits;
 mod meter;
+mod numbers;
 mod regexp;
 mod syntax;
 mod text;

@@ -17,7 +17,8 @@ pub(crate) enum Value<'a> {
     Nil,
     Bool(bool),
     Int(i64, IntType),
-    Float(f64),
+    /// A number, and its text if it was decoded from a document. That text is printed, because it may have more digits.
+    Float(f64, Option<&'a str>),
     Str(&'a [u8]),
     List(List<'a>),
     Map(Map<'a>),
@@ -84,6 +85,10 @@ impl<'a> Value<'a> {
         Self::Int(number, IntType::Int64)
     }
 
+    pub(crate) fn from_float(number: f64) -> Self {
+        Self::Float(number, None)
+    }
+
     pub(crate) fn nil_list(of: ListType) -> Self {
         Self::List(List { of, nil: true, items: &[] })
     }
@@ -119,7 +124,7 @@ impl<'a> Value<'a> {
             Self::Missing | Self::Nil => false,
             Self::Bool(flag) => flag,
             Self::Int(number, _) => number != 0,
-            Self::Float(number) => number != 0.0,
+            Self::Float(number, _) => number != 0.0,
             _ => self.length() != Some(0),
         }
     }
@@ -141,7 +146,7 @@ impl<'a> Value<'a> {
             Self::Int(_, IntType::Month) => "time.Month",
             Self::Int(_, IntType::Weekday) => "time.Weekday",
             Self::Int(_, IntType::Duration) => "time.Duration",
-            Self::Bool(_) | Self::Int(..) | Self::Float(_) | Self::Str(_) => self.kind(),
+            Self::Bool(_) | Self::Int(..) | Self::Float(_, _) | Self::Str(_) => self.kind(),
             Self::List(list) => match list.of {
                 ListType::Any => "[]interface {}",
                 ListType::Strings => "[]string",
@@ -168,7 +173,7 @@ impl<'a> Value<'a> {
             Self::Int(_, IntType::Int64 | IntType::Duration) => "int64",
             Self::Int(_, IntType::Uint8) => "uint8",
             Self::Int(_, IntType::Uint64) => "uint64",
-            Self::Float(_) => "float64",
+            Self::Float(_, _) => "float64",
             Self::Str(_) => "string",
             Self::List(_) => "slice",
             Self::Map(_) => "map",
@@ -195,7 +200,7 @@ impl<'a> Value<'a> {
         Ok(match (self, other) {
             (Self::Bool(a), Self::Bool(b)) => a == b,
             (Self::Int(a, _), Self::Int(b, _)) => a == b,
-            (Self::Float(a), Self::Float(b)) => a == b,
+            (Self::Float(a, _), Self::Float(b, _)) => a == b,
             (Self::Time(a), Self::Time(b)) => a == b,
             (Self::Str(a), Self::Str(b)) | (Self::Version(a), Self::Version(b)) => {
                 context.scan(a)?;

@@ -179,7 +179,7 @@ pub(crate) async fn render(
     // the target are used again, so that the output stays the same.
     let draws = Draws::new(next.generation.draws.clone());
     let hash_error = reuse_hashes(view, (object, spec), sources, &draws).await.err();
-    let engine = &view.resolver.engine.with_draws(&draws);
+    let engine = &view.resolver.engine.with_draws(&draws).with_salt_seed(&object.uid);
     let mut content = match &spec.target.manifest {
         Some(kind) => Inputs { owner: object, spec, kind, data: &data, sources, engine }
             .build(existing)

@@ -86,7 +86,7 @@ pub(crate) fn names(generator: &Resolved) -> Option<Vec<String>> {
 
 /// A placeholder value for each name. It has every printable character, so any encoding, quoting or trimming changes
 /// it.
-pub(crate) fn stand_ins(names: impl IntoIterator<Item = String>) -> SecretMap {
+pub(super) fn stand_ins(names: impl IntoIterator<Item = String>) -> SecretMap {
     let printable = String::from_iter(' '..='~');
     names.into_iter().map(|name| (name.clone(), format!("{printable}\n{name}\n").into())).collect()
 }

@@ -1,5 +1,6 @@
 //! The rehearsal of one ExternalSecret, with the controller's own decisions.
 
+use coffer_model::hash;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -257,7 +258,13 @@ struct StandIns(Generators);
 #[async_trait]
 impl Generate for StandIns {
     async fn generate(&mut self, index: usize) -> Result<Option<SecretMap>, coffer_resolver::Error> {
-        Ok(self.0.get(&index).and_then(|it| probe::names(it.as_ref().ok()?)).map(probe::stand_ins))
+        let names = self.0.get(&index).and_then(|it| probe::names(it.as_ref().ok()?));
+        // Short hexadecimal text passes bcrypt and the decoders, as the real value may.
+        let stand_in = |name: String| {
+            let value = hash::text_hash(&name)[..32].to_owned();
+            (name, value.into())
+        };
+        Ok(names.map(|names| names.into_iter().map(stand_in).collect()))
     }
 }
 

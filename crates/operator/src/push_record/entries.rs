@@ -1,5 +1,6 @@
 //! Expands `data` and `dataTo` into the writes for one store. No I/O.
 
+use coffer_resolver::fetch::check_transformed;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
@@ -238,7 +239,9 @@ fn rewrite(
                 Ok(output) if KEY_LIMIT < output.expose().len() => return Err(on_key(key, KEY_TOO_LONG)),
                 Ok(output) => {
                     meter.keep(output.len().saturating_sub(key.len()))?;
-                    String::from_utf8_lossy(output.expose()).into_owned()
+                    let name = String::from_utf8_lossy(output.expose()).into_owned();
+                    check_transformed(key, &name).map_err(|why| on_key(key, why))?;
+                    name
                 }
                 Err(error) if error.is_parse() => {
                     return Err(EntryError::InvalidRewrite(index, format!("template: {error}")));

@@ -149,14 +149,13 @@ pub(super) fn placeholder<'a>(keys: impl IntoIterator<Item = &'a str>) -> Source
 
 /// Applies `template` to `secret`. It repeats the `known` results of random calls, and returns those that it used.
 pub(super) async fn render(
-    view: &View,
+    engine: Engine,
     template: &Arc<(Template, TemplateSources)>,
     secret: &mut Arc<SourceSecret>,
     known: SecretMap,
 ) -> Result<SecretMap, Error> {
     let template = template.clone();
     let original = secret.clone();
-    let engine = view.resolver.engine.clone();
     let render = move |meter: &Meter| {
         let mut secret = SourceSecret::clone(&original);
         let draws = Draws::new(known.clone());

@@ -233,7 +233,9 @@ impl Values {
                 let known = SecretMap::from_iter(known.filter_map(|(call, value)| {
                     Some((call.strip_suffix(&suffix)?.to_owned(), value.clone()))
                 }));
-                let used = source::render(view, template, &mut source.secret, known).await?;
+                let engine =
+                    view.resolver.engine.with_salt_seed(&format!("{}{suffix}", self.object.meta.uid));
+                let used = source::render(engine, template, &mut source.secret, known).await?;
                 draws.extend(used.into_iter().map(|(call, value)| (call + &suffix, value)));
             }
             is_repeatable &= draws.is_empty()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use coffer_model::eso::template::Template;
 use coffer_model::secret::SecretMap;
-use coffer_template::{Data, Engine, MissingKey};
+use coffer_template::{Data, Engine};
 use coffer_types::names::{is_config_map_key, is_label_value, is_qualified_name};
 
 use super::Problem;
@@ -99,10 +99,13 @@ fn check_text(
         return Some(Problem::warning(path, message).with_remedy(use_known_key()));
     }
 
-    let render = |engine: &Engine| engine.render(name, text.as_bytes(), Data::Flat(placeholders)).err();
-    let error = render(engine)?;
-    // A function may only have rejected a placeholder. That error stays the same when missing keys are allowed.
-    if render(&engine.with_missing_key(MissingKey::NoValue)).as_ref() == Some(&error) {
+    let render = |values: &SecretMap| engine.render(name, text.as_bytes(), Data::Flat(values)).err();
+    let error = render(placeholders)?;
+    // A function may only have rejected a placeholder. That error stays the same when every word is a key.
+    let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let mut complete = SecretMap::from_iter(words.map(|word| (word.to_owned(), Vec::new().into())));
+    complete.extend(placeholders.clone());
+    if render(&complete).as_ref() == Some(&error) {
         return None;
     }
     // The real values may take another branch, so this is no error.

@@ -10,8 +10,8 @@ use http::Method;
 use serde_json::{Value as Json, json};
 
 use crate::world::{
-    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, ready, rehearse, remote_key,
-    seconds, with,
+    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, generated, ready, rehearse,
+    remote_key, seconds, with,
 };
 use coffer_sim::api::{Fault, Interceptor};
 
@@ -181,6 +181,23 @@ async fn a_key_that_a_filter_does_not_select_is_planned_and_copied_before_it_goe
     assert_eq!(world.secret("es.replaced"), before);
 }
 
+#[tokio::test]
+async fn a_plan_does_not_fail_a_template_on_the_stand_in_for_a_generated_password() {
+    let world = World::new();
+    world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24, "encoding": "base64"}}));
+    let template = json!({"data": {"a": "{{ .password | b64dec }}", "b": "{{ bcrypt .password }}"}});
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        with(generated("Password", "g", "1h"), "target", json!({"template": template})),
+    );
+    let mut config = world.config("plan");
+    config.generators = Vec::from_iter(coffer_providers::registry::generator("Password"));
+    let entry = rehearse(config).await.unwrap().items.remove(0);
+    assert_eq!(entry.verdict.to_string(), "would change", "{}", entry.detail);
+}
+
 /// The plan's result for the only ExternalSecret.
 async fn planned(world: &World) -> String {
     let mut config = world.config("plan");
@@ -206,6 +223,11 @@ async fn a_manifest_that_cannot_be_honoured_is_planned_and_keeps_its_secret() {
             "cannot apply metadataPolicy",
         ),
         ("dataFrom", json!([{"find": all, "rewrite": rewrite}]), "both getting the name"),
+        (
+            "target",
+            json!({"template": {"data": {"a": "{{ index . `prod-pw` | b64dec }}"}}}),
+            "not valid base64",
+        ),
     ] {
         let mut world = World::new();
         let operator = start(&mut world, json!({"fake": {"data": data}}), |_| (500, Json::Null)).await;

@@ -25,8 +25,8 @@ pub struct Spec {
     length: Option<i64>,
     /// The lifetime of a token in seconds. Defaults to 30.
     time_period: Option<i64>,
-    /// Has no effect: as in ESO, the hash is always SHA-1.
-    pub algorithm: Option<String>,
+    /// The hash: `SHA1`, `SHA256`, `SHA384` or `SHA512`, in any case. Defaults to `SHA1`.
+    algorithm: Option<String>,
     /// The time to compute the token for. Defaults to now.
     #[schemars(extend("format" = "date-time"))]
     when: Option<String>,
@@ -46,13 +46,25 @@ impl GeneratorBackend for Mfa {
             Some(when) => when.parse().map_err(|_| config("when is not an RFC 3339 time"))?,
             None => context.clock().now(),
         };
-        let token = hotp(&seed(&spec.secret, context).await?, now.as_second().div_euclid(period), length);
+        let algorithm = algorithm(spec.algorithm.as_deref().unwrap_or_default())?;
+        let key = hmac::Key::new(algorithm, seed(&spec.secret, context).await?.expose());
+        let token = hotp(&key, now.as_second().div_euclid(period), length);
         let left = period - now.as_second().rem_euclid(period);
         Ok(SecretMap::from([
             ("token".to_owned(), token.into()),
             ("timeLeft".to_owned(), left.to_string().into()),
         ])
         .into())
+    }
+}
+
+fn algorithm(name: &str) -> Result<hmac::Algorithm> {
+    match name.to_ascii_uppercase().replace('-', "").as_str() {
+        "" | "SHA1" => Ok(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
+        "SHA256" => Ok(hmac::HMAC_SHA256),
+        "SHA384" => Ok(hmac::HMAC_SHA384),
+        "SHA512" => Ok(hmac::HMAC_SHA512),
+        _ => Err(config("algorithm must be SHA1, SHA256, SHA384 or SHA512")),
     }
 }
 
@@ -72,9 +84,8 @@ async fn seed(selector: &SecretKeySelector, context: &ProviderContext) -> Result
 }
 
 /// Computes a one-time password as in RFC 4226, section 5.3.
-fn hotp(seed: &SecretBytes, counter: i64, length: u8) -> String {
-    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, seed.expose());
-    let tag = hmac::sign(&key, &counter.to_be_bytes());
+fn hotp(key: &hmac::Key, counter: i64, length: u8) -> String {
+    let tag = hmac::sign(key, &counter.to_be_bytes());
     let tag = tag.as_ref();
     let offset = usize::from(tag[tag.len() - 1] & 0x0f);
     let code =

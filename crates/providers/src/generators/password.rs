@@ -51,6 +51,10 @@ pub struct Spec {
     /// How each password is encoded.
     #[schemars(extend("default" = "raw", "enum" = ["base64", "base64url", "base32", "hex", "raw"]))]
     encoding: String,
+    /// Text before each password. It is not encoded, and does not count towards `length`.
+    prefix: String,
+    /// Text after each password. It is not encoded, and does not count towards `length`.
+    suffix: String,
 }
 
 #[async_trait]
@@ -82,8 +86,9 @@ impl Spec {
             meter.spend(
                 classes.iter().map(|class| CHARACTER_STEPS * class.count + class.pool.len() / 8).sum(),
             )?;
-            let password = draw(&classes, self.allow_repeat, random)?;
-            if key.is_empty() || data.insert(key.clone(), self.encode(password)).is_some() {
+            let password = self.encode(draw(&classes, self.allow_repeat, random)?);
+            let password = [self.prefix.as_bytes(), password.expose(), self.suffix.as_bytes()].concat();
+            if key.is_empty() || data.insert(key.clone(), password.into()).is_some() {
                 return Err(config("secretKeys must be non-empty and unique"));
             }
         }
@@ -92,7 +97,8 @@ impl Spec {
 
     fn classes(&self) -> Result<[Class; 3]> {
         let length = usize::try_from(self.length).ok().filter(|length| 0 < *length).unwrap_or(DEFAULT_LENGTH);
-        if LENGTH_LIMIT < length.saturating_mul(self.secret_keys.len()) {
+        let whole = length.saturating_add(self.prefix.len() + self.suffix.len());
+        if LENGTH_LIMIT < whole.saturating_mul(self.secret_keys.len()) {
             return Err(config(format!("the passwords may have at most {LENGTH_LIMIT} characters in total")));
         }
         if SYMBOL_LIMIT < self.symbol_characters.len() {

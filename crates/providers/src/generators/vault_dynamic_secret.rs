@@ -14,7 +14,7 @@ use crate::contract::{
     Generated, GeneratorBackend, Lifetime, OpenSessions, ProviderContext, Result, RetrySettings, SecretMap,
     config, parse,
 };
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::stores::vault::lease::{self, Lease};
 use crate::stores::vault::{self, Api, Leases, kv};
 
@@ -213,7 +213,7 @@ fn values(body: &SecretBytes, result_type: ResultType) -> Result<SecretMap> {
 fn data(body: &SecretBytes) -> Option<SecretMap> {
     let response = json::members(std::str::from_utf8(body.expose()).ok()?)?;
     let fields = json::members(json::member(&response, "data")?.get())?;
-    fields.into_iter().map(|(name, value)| Some((name, json::bytes(value.get(), Numbers::Raw)?))).collect()
+    fields.into_iter().map(|(name, value)| Some((name, json::bytes(value.get())?))).collect()
 }
 
 fn auth(response: &Json) -> Option<Json> {

@@ -30,7 +30,8 @@ const WRITE: usize = 4;
 /// The cost of visiting one JSON element while a property is selected, in bytes read. Counting it also bounds memory.
 const ELEMENT: usize = 64;
 
-/// The value at `path` as gjson's `String()` prints it; `None` when there is none.
+/// The value at `path` as gjson's `String()` prints it, except that a number keeps its text; `None` when there is
+/// none.
 ///
 /// Exceeding a limit is an error, never `None`, so that it cannot be mistaken for a deleted value.
 pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
@@ -47,7 +48,11 @@ pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     let found = found.map_err(|Exceeded| {
         ProviderError::config(format!("property {path:?} exceeds the limit on depth or work"))
     })?;
-    Ok((!found.is_empty()).then(|| scan::display(&found).into_owned()))
+    Ok(match scan::kind(&found) {
+        _ if found.is_empty() => None,
+        scan::Kind::Number => Some(found),
+        _ => Some(scan::display(&found).into_owned()),
+    })
 }
 
 /// The value at `path`, or the error `missing`.
@@ -159,8 +164,8 @@ mod tests {
             ("friends|1|first", Some("Roger")),
             ("friends.1.first", Some("Roger")),
             ("big", Some("12345678901234567890")),
-            ("float", Some("1.5")),
-            ("exp", Some("1000")),
+            ("float", Some("1.50")),
+            ("exp", Some("1e3")),
             ("null", Some("")),
             ("yes", Some("true")),
             ("absent", None),
@@ -186,7 +191,11 @@ mod tests {
             };
             count += 1;
             let ours = get(&document, path).unwrap();
-            if ours.as_deref() != record["out"].as_str() {
+            // gjson prints a number again, so only the values are compared.
+            let number = |text: Option<&str>| text?.parse::<f64>().ok();
+            let is_same_number =
+                number(ours.as_deref()).is_some_and(|it| Some(it) == number(record["out"].as_str()));
+            if ours.as_deref() != record["out"].as_str() && !is_same_number {
                 wrong.push(format!("{line}\n  ours: {ours:?} in {document:.12}"));
             }
         }

@@ -1,6 +1,6 @@
-//! One table of cases for every store: no field that selects a value is ignored.
+//! One table of cases for every store: no field that selects a value is ignored, and a selected value is exact.
 
-use coffer_providers::contract::{FailureKind, Find, RemoteRef, Selectors, Support};
+use coffer_providers::contract::{FailureKind, Find, PropertySupport, RemoteRef, Selectors, Support};
 use coffer_providers::registry;
 
 use super::{MATCHES, Suite};
@@ -9,6 +9,14 @@ use crate::world::{strings, text};
 
 /// The value whose reference gets the fields.
 const OBJECT: &str = r#"{"user":"ada","password":"canary-member"}"#;
+
+/// The name of a member, its JSON, and the value that has to arrive.
+const MEMBERS: [(&str, &str, &str); 4] = [
+    ("id", "12345678901234567891", "12345678901234567891"),
+    ("ratio", "0.250", "0.250"),
+    ("pin", r#""007""#, "007"),
+    ("quoted", r#""\"a\\b\"\n""#, "\"a\\b\"\n"),
+];
 
 type Edit<T> = fn(&mut T);
 
@@ -66,6 +74,31 @@ impl Suite<'_> {
                 }
             }
         }
+    }
+
+    /// A store may refuse to look into a JSON value, but what it delivers from one is exact.
+    pub(super) async fn members_are_exact_or_rejected(&self) {
+        let mut delivered = 0;
+        for (name, json, expected) in MEMBERS {
+            self.subject.seed("member", format!(r#"{{"{name}":{json}}}"#).as_bytes());
+            let reader = self.open().await.reader;
+            let object = self.subject.reference("member");
+            // The value of some stores is itself a property.
+            let path = if object.property.is_empty() {
+                name.to_owned()
+            } else {
+                format!("{}.{name}", object.property)
+            };
+            let read = reader.get_secret(&RemoteRef { property: path, ..object.clone() }).await.ok();
+            let extracted =
+                reader.get_secret_map(&object).await.ok().and_then(|mut members| members.remove(name));
+            for value in read.iter().chain(&extracted) {
+                assert_eq!(text(value), expected);
+                delivered += 1;
+            }
+        }
+        let is_plain = self.subject.reference("member").property.is_empty();
+        assert!(0 < delivered || !is_plain || self.selectors().property == PropertySupport::Rejected);
     }
 
     /// Runs after the check of `find`, which has seeded the matches.

@@ -118,6 +118,31 @@ async fn one_time_passwords_match_rfc_6238_and_eso() {
     }
 }
 
+#[tokio::test]
+async fn a_one_time_password_has_the_hash_that_its_spec_names() {
+    // The seeds and codes of RFC 6238, appendix B.
+    for (algorithm, length, token) in
+        [("SHA256", 32, Some("46119246")), ("sha512", 64, Some("90693936")), ("md5", 20, None)]
+    {
+        let world = World::default();
+        let seed = data_encoding::BASE32.encode(&b"1234567890".repeat(7)[..length]);
+        let spec = json!({"secret": world.secret("otp", "seed", seed), "length": 8, "when": "1970-01-01T00:00:59Z", "algorithm": algorithm});
+        assert_eq!(
+            run(&world, "MFA", spec).await.ok(),
+            token.map(|token| json!({"token": token, "timeLeft": "1"}))
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_prefix_and_a_suffix_surround_the_encoded_password() {
+    let spec = json!({"length": 12, "encoding": "hex", "prefix": "GK-", "suffix": "-END"});
+    let password = value("Password", spec, "password").await;
+    let inner = password.strip_prefix("GK-").and_then(|rest| rest.strip_suffix("-END")).unwrap();
+    assert_eq!(data_encoding::HEXLOWER.decode(inner.as_bytes()).unwrap().len(), 12);
+    run(&World::default(), "Password", json!({"prefix": "x".repeat(65_536)})).await.unwrap_err();
+}
+
 #[cfg(feature = "peers")]
 mod peers {
     use super::*;

@@ -60,6 +60,7 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     if suite.has(Feature::Read) {
         suite.values_are_read_exactly().await;
         suite.each_field_of_a_reference_is_honoured_or_rejected().await;
+        suite.members_are_exact_or_rejected().await;
         suite.a_missing_secret_has_no_value().await;
         suite.an_absence_is_reported_as_the_table_says().await;
         suite.url_syntax_in_a_key_is_text().await;

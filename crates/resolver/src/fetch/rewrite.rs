@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coffer_model::eso::external_secret::{Merge, Rewrite};
 use coffer_providers::budget;
 use coffer_providers::contract::SecretMap;
-use coffer_providers::json::{self, Numbers};
+use coffer_providers::json;
 use coffer_template::{Data, Engine, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use serde_json::value::RawValue;
@@ -92,10 +92,18 @@ fn transform(engine: &Engine, template: &[u8], map: SecretMap) -> Result<SecretM
     rename(&engine.meter(), map, &|key| {
         let data = SecretMap::from([("value".to_owned(), SecretBytes::from(key.to_owned()))]);
         let rendered = engine.render("transform", template, Data::Flat(&data));
-        rendered
-            .map(|key| text(&key))
-            .map_err(|error| invalid(format!("failed to execute template for key {key:?}: {error}")))
+        let failed = |why| invalid(format!("failed to execute template for key {key:?}: {why}"));
+        let name = text(&rendered.map_err(|error| failed(error.to_string()))?);
+        check_transformed(key, &name).map_err(|why| failed(why.to_owned()))?;
+        Ok(name)
     })
+}
+
+/// Fails if a `transform` has made `name` from a missing value instead of from `key`. Its template may read one, for
+/// example to give it a default, so only the output shows the mistake.
+pub fn check_transformed(key: &str, name: &str) -> Result<(), &'static str> {
+    let is_missing = ["<no value>", "<nil>"].iter().any(|it| name.contains(it) && !key.contains(it));
+    if is_missing { Err("it prints a missing value; the key is in .value") } else { Ok(()) }
 }
 
 /// Renames every key, unless two with different values would get the same name.
@@ -177,23 +185,19 @@ fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<Secr
     }
 
     // Write the result as one JSON value, or else as one key for each member.
-    let unreadable =
-        || invalid("failed to unmarshal JSON: a value is out of range or nested too deeply".to_owned());
+    let unreadable = || invalid("failed to unmarshal JSON: a value is nested too deeply".to_owned());
     if merge.strategy == "JSON" {
         if merge.into.is_empty() {
             return Err(invalid("missing 'into' field".to_owned()));
         }
-        let text = serde_json::to_string(&merged)
-            .ok()
-            .and_then(|text| json::canonical(&text, Numbers::Float, false));
+        let text = serde_json::to_string(&merged).ok().and_then(|text| json::canonical(&text, false));
         let value = SecretBytes::from(text.ok_or_else(unreadable)?);
         meter.keep(budget::entry_size(&merge.into, &value))?;
         map.insert(merge.into.clone(), value);
         return Ok(map);
     }
 
-    let entries =
-        merged.into_iter().map(|(key, value)| Some((key, json::bytes(value.get(), Numbers::Float)?)));
+    let entries = merged.into_iter().map(|(key, value)| Some((key, json::bytes(value.get())?)));
     let extracted = entries.collect::<Option<_>>().ok_or_else(unreadable)?;
     meter.keep(budget::size(&extracted).saturating_sub(budget::size(&map)))?;
     Ok(extracted)
@@ -245,6 +249,27 @@ mod tests {
     }
 
     #[test]
+    fn no_key_is_made_from_a_missing_value() {
+        let transform = |template| {
+            let then = json!({"regexp": {"source": r"\W", "target": "_"}});
+            check(json!([{"transform": {"template": template}}, then]), &[("a", "1")])
+        };
+        assert!(transform("{{ .key }}").unwrap_err().ends_with("the key is in .value"));
+        assert_eq!(transform(r#"{{ .prefix | default "x" }}{{ .value }}"#).unwrap(), ["xa=1"]);
+    }
+
+    #[test]
+    fn a_merge_keeps_every_digit() {
+        let object = [("a", r#"{"id":12345678901234567891,"ratio":0.10}"#)];
+        assert_eq!(
+            check(json!([{"merge": {}}]), &object).unwrap(),
+            ["id=12345678901234567891", "ratio=0.10"]
+        );
+        let merged = check(json!([{"merge": {"strategy": "JSON", "into": "a"}}]), &object).unwrap();
+        assert_eq!(merged, [format!("a={}", object[0].1)]);
+    }
+
+    #[test]
     fn vectors_of_upstream() {
         const A: &str = r#"{"host":"dba","pass":"yola","port":123}"#;
         const B: &str = r#"{"host":"dbb","pass":"yolb"}"#;
@@ -264,7 +289,7 @@ mod tests {
             (
                 json!([{"merge": {}}]),
                 vec![("a", r#"{"list": ["<", 1.0], "none": null}"#), ("b", "null")],
-                Ok(vec![r#"list=["\u003c",1]"#, "none="]),
+                Ok(vec![r#"list=["\u003c",1.0]"#, "none="]),
             ),
             (
                 json!([{"regexp": {"source": "f(.*)o", "target": "a_new_path_$1"}}]),

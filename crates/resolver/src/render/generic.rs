@@ -1,5 +1,7 @@
 //! Renders a generic target: an object of the kind that `target.manifest` names. Pure.
 
+use std::collections::HashSet;
+
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::template::{Section, SourceKind, Template};
 use coffer_model::tree;
@@ -106,14 +108,15 @@ impl Inputs<'_> {
             None => (!part.is_document && part.target.eq_ignore_ascii_case("spec")).then_some(SPEC),
         };
         if let Some(map) = map {
-            return insert(object, map, texts(&part.entries(&meter, output)?));
+            return insert(object, map, texts(&part.entries(&meter, output, self.data)?));
         }
 
         let value = if part.is_document {
-            document(&meter, &output)?.map_err(|why| format!("could not unmarshal template YAML: {why}"))?
+            document(&meter, &output, self.data)?
+                .map_err(|why| format!("could not unmarshal template YAML: {why}"))?
         } else {
             let decoded = part.decode(Some(part.key), output)?;
-            document(&meter, &decoded)?.unwrap_or_else(|_| text(&decoded).into())
+            document(&meter, &decoded, self.data)?.unwrap_or_else(|_| text(&decoded).into())
         };
 
         let steps = path::parse(part.target)?;
@@ -130,11 +133,12 @@ impl Inputs<'_> {
 }
 
 /// Decodes rendered YAML. The inner error means that it is not valid.
-fn document(meter: &Meter, text: &SecretBytes) -> Result<Result<Json, String>, Limit> {
+fn document(meter: &Meter, text: &SecretBytes, data: &SecretMap) -> Result<Result<Json, String>, Limit> {
     meter.decode_yaml(text.expose())?;
     // Every map has one of these characters, and is far larger in memory than in the text.
     meter.fits(tree::MAP * text.expose().iter().filter(|byte| b":{?".contains(byte)).count())?;
-    Ok(yaml::to_json(text.expose()))
+    let inserted: HashSet<&[u8]> = data.values().map(SecretBytes::expose).collect();
+    Ok(yaml::rendered_to_json(text.expose(), |scalar| inserted.contains(scalar.as_bytes())))
 }
 
 fn texts(data: &SecretMap) -> impl Iterator<Item = (String, String)> {

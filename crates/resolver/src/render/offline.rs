@@ -62,6 +62,56 @@ mod tests {
 
     use super::*;
 
+    fn rendered(target: Json, value: &str) -> Result<Json, String> {
+        let spec = json!({"data": [{"secretKey": "v", "remoteRef": {"key": "k"}}], "target": target});
+        let data = SecretMap::from([("v".to_owned(), value.to_owned().into())]);
+        let manifest = json!({"metadata": {"name": "a"}, "spec": spec});
+        Ok(render_offline(&manifest, &data, &TemplateSources::default(), &crate::render::test_engine())?)
+    }
+
+    #[test]
+    fn a_literal_delivers_an_inserted_value_exactly_or_fails() {
+        let exact = ["007123", "1.10", "98765432109876543210", "no", "True", "0x1F", "1e3", "p#ss", ""];
+        let syntax = ["pass #word", "!word", "&word", "#word", "null", "~", "'word'", "word "];
+        let cases = exact
+            .map(|it| ("a: {{ .v }}", it, true))
+            .into_iter()
+            .chain(syntax.map(|it| ("a: {{ .v }}", it, false)));
+        let cases = cases.chain(syntax.map(|it| ("a: {{ .v | toJson }}", it, true))).chain([
+            ("a: \"{{ .v }}\"", r"pass\tword", false),
+            ("a: {{ .v | quote }}", r"pass\tword", true),
+            ("a: |-\n  {{ .v }}", "a: b #c", true),
+        ]);
+        for (literal, value, is_delivered) in cases {
+            let template = json!({"templateFrom": [{"literal": literal}]});
+            let target = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}, "template": template});
+            match rendered(target, value) {
+                Ok(object) => {
+                    assert_eq!((&object["data"]["a"], is_delivered), (&json!(value), true), "{literal}")
+                }
+                Err(error) => assert!(
+                    !is_delivered && error.contains("toJson") && !error.contains("word"),
+                    "{value}: {error}"
+                ),
+            }
+        }
+    }
+
+    #[test]
+    fn a_field_of_another_kind_gets_a_string_where_a_number_would_lose_a_digit() {
+        for (value, expected) in [
+            ("007123", json!("007123")),
+            ("98765432109876543211", json!("98765432109876543211")),
+            ("5432", json!(5432)),
+        ] {
+            let template =
+                json!({"templateFrom": [{"target": "spec", "literal": "a: {{ .v }}\nmode: 0644"}]});
+            let target =
+                json!({"manifest": {"apiVersion": "example.com/v1", "kind": "App"}, "template": template});
+            assert_eq!(rendered(target, value).unwrap()["spec"], json!({"a": expected, "mode": 420}));
+        }
+    }
+
     #[test]
     fn a_rewrite_that_fails_for_every_input_is_an_error() {
         for (rewrite, is_valid) in [

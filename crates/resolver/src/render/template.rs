@@ -1,6 +1,6 @@
 //! Renders the template of an ExternalSecret or PushSecret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use coffer_model::eso::template::{Section, SourceKind, Template, TemplateItem, invalid_target};
 use coffer_model::secret::Secret;
@@ -52,11 +52,18 @@ impl Part<'_> {
     }
 
     /// Decodes `output` into map entries: the members of a YAML document, or else the one value of this part's key.
-    pub(super) fn entries(&self, meter: &Meter, output: SecretBytes) -> Result<SecretMap, String> {
+    /// `data` has the values that the template has read.
+    pub(super) fn entries(
+        &self,
+        meter: &Meter,
+        output: SecretBytes,
+        data: &SecretMap,
+    ) -> Result<SecretMap, String> {
         let entries = if self.is_document {
             meter.decode_yaml(output.expose())?;
             let entries = yaml::string_map(output.expose())
                 .map_err(|why| format!("could not unmarshal template to 'map[string][]byte': {why}"))?;
+            check_inserted(&output, &entries, data)?;
             let decoded = entries.into_iter().map(|(key, value)| Ok((key, self.decode(None, value)?)));
             decoded.collect::<Result<_, String>>()?
         } else {
@@ -83,6 +90,35 @@ impl Part<'_> {
         let remedy = error.remedy().map(|it| format!("; {it}")).unwrap_or_default();
         format!("unable to {stage} template at key {key}: {why}{remedy}")
     }
+}
+
+/// Fails if a line `KEY: VALUE` of `document` has one of the values in `data`, but its entry does not. YAML has then
+/// taken a part of the value for syntax, such as a comment, a tag or an escape.
+fn check_inserted(document: &SecretBytes, entries: &SecretMap, data: &SecretMap) -> Result<(), String> {
+    let names: HashMap<&[u8], &String> = data.iter().map(|(name, value)| (value.expose(), name)).collect();
+    let text = str::from_utf8(document.expose()).unwrap_or_default();
+    let indentation = |line: &str| line.len() - line.trim_start().len();
+    let mut lines =
+        text.lines().filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#')).peekable();
+    // A line that is indented further is the content of a block.
+    let top = lines.peek().map(|line| indentation(line));
+    for (key, rest) in
+        lines.filter(|line| Some(indentation(line)) == top).filter_map(|line| line.split_once(": "))
+    {
+        let Some(entry) = entries.get(key.trim().trim_matches(['"', '\''])) else { continue };
+        let unquoted =
+            ['"', '\''].into_iter().find_map(|quote| rest.strip_prefix(quote)?.strip_suffix(quote));
+        let inserted = [Some(rest), unquoted].into_iter().flatten().filter(|it| !it.trim().is_empty());
+        let mut altered = inserted.filter_map(|it| names.get(it.as_bytes()));
+        // The entry may have another value, such as the one that `quote` has escaped.
+        if let Some(name) = altered.next().filter(|_| entry.is_empty() || !names.contains_key(entry.expose()))
+        {
+            return Err(format!(
+                "YAML reads a part of the value {name:?} as syntax; insert it with toJson, which quotes it"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The entries that a template produces for a Secret.
@@ -165,8 +201,9 @@ fn render_parts(
     let mut total = 0;
     for part in parts(template, sources).map_err(wrap)? {
         let section = Section::parse(part.target).ok_or_else(|| invalid_target(part.target))?;
-        let entries =
-            part.execute(engine, data, &mut total).and_then(|output| part.entries(&engine.meter(), output));
+        let entries = part
+            .execute(engine, data, &mut total)
+            .and_then(|output| part.entries(&engine.meter(), output, data));
         rendered.extend(section, entries.map_err(|why| wrap((part.origin, why)))?)?;
     }
     Ok(rendered)

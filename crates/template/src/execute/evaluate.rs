@@ -80,7 +80,7 @@ impl<'a> Executor<'_, 'a> {
             Term::Nil => Err("nil is not a command".into()),
             Term::Bool(flag) => Ok(Value::Bool(*flag)),
             Term::Number(Number::Int(number)) => Ok(Value::from_int(*number)),
-            Term::Number(Number::Float(number)) => Ok(Value::Float(*number)),
+            Term::Number(Number::Float(number)) => Ok(Value::from_float(*number)),
             Term::Number(Number::Unsigned(number)) => Err(format!("{number} overflows int").into()),
             Term::Str(bytes) => Ok(Value::Str(bytes)),
             Term::Variable(name) => self.variable(name).copied(),
@@ -201,7 +201,7 @@ fn convert<'a>(number: Number, wanted: Type) -> Option<Value<'a>> {
     match wanted {
         Type::Int | Type::Duration => whole.map(Value::from_int),
         Type::Uint32 => whole.filter(|whole| 0 <= *whole).map(Value::from_int),
-        Type::Float => Some(Value::Float(float)),
+        Type::Float => Some(Value::from_float(float)),
         _ => None,
     }
 }

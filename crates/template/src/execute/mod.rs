@@ -8,12 +8,16 @@ use coffer_types::SecretBytes;
 
 use crate::context::Context;
 use crate::engine::Data;
+use crate::engine::MissingKey;
 use crate::error::{Error, Fallible, Fault, Phase};
 use crate::meter::Limit;
 use crate::syntax::{Block, Keyword, Node, Pipeline, Span, Tree};
 use crate::text::{quote, runes, utf8};
 use crate::value::{Map, MapType, Value};
 use crate::{format, limits};
+
+/// The error for printing what Go prints as `<no value>`.
+pub(crate) const NO_VALUE: &str = "there is no value to print; give it one with default";
 
 /// The most characters of source that an error quotes.
 const MAX_QUOTED_CHARS: usize = 200;
@@ -133,6 +137,7 @@ impl<'a> Executor<'_, 'a> {
     fn action(&mut self, dot: Value<'a>, pipeline: &Pipeline<'a>) -> Fallible {
         match self.pipeline(dot, pipeline)? {
             _ if !pipeline.variables.is_empty() => Ok(()),
+            Value::Missing if self.context.engine.missing_key == MissingKey::Error => Err(NO_VALUE.into()),
             Value::Missing => self.context.append(&mut self.out, b"<no value>"),
             value => format::write(self.context, &mut self.out, value),
         }

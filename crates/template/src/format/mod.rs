@@ -96,7 +96,10 @@ impl<'a> Printer<'_, 'a> {
                 "vt".contains(spec.verb).then(|| spec.pad(self.out, flag.to_string().as_bytes()))
             }
             Value::Int(number, _) => spec.integer(self.out, number),
-            Value::Float(number) => spec.float(self.out, number),
+            Value::Float(_, Some(text)) if spec.verb == 'v' && spec.precision.is_none() => {
+                spec.string_as('s', self.out, text.as_bytes())
+            }
+            Value::Float(number, _) => spec.float(self.out, number),
             Value::List(_) | Value::Map(_) | Value::Certificate(_) => {
                 return self.composite(value, spec, depth);
             }

@@ -111,7 +111,7 @@ fn order(left: Value<'_>, right: Value<'_>) -> Fallible<Ordering> {
     match (left, right) {
         (Value::Int(a, _), Value::Int(b, _)) => Ok(a.cmp(&b)),
         // Go defines `gt` as the opposite of `le`, so NaN is greater.
-        (Value::Float(a), Value::Float(b)) => Ok(a.partial_cmp(&b).unwrap_or(Ordering::Greater)),
+        (Value::Float(a, _), Value::Float(b, _)) => Ok(a.partial_cmp(&b).unwrap_or(Ordering::Greater)),
         (Value::Str(a), Value::Str(b)) => Ok(a.cmp(b)),
         _ if is_basic(left) && is_basic(right) && left.kind() != right.kind() => {
             Err(incompatible(left, right))
@@ -121,7 +121,7 @@ fn order(left: Value<'_>, right: Value<'_>) -> Fallible<Ordering> {
 }
 
 fn is_basic(value: Value<'_>) -> bool {
-    matches!(value, Value::Bool(_) | Value::Int(..) | Value::Float(_) | Value::Str(_))
+    matches!(value, Value::Bool(_) | Value::Int(..) | Value::Float(_, _) | Value::Str(_))
 }
 
 fn incompatible(left: Value<'_>, right: Value<'_>) -> Fault {

@@ -1,7 +1,7 @@
 //! Hashes, password hashes and AES.
 //!
-//! `bcrypt` and `htpasswd` keep the hash that the Secret has while it fits the password, unless the template encodes it
-//! or more than two unrelated hashes precede it.
+//! A salted result stays the same while its input does, because a change of the Secret restarts its pods. `bcrypt` and
+//! `htpasswd` first look for a fitting hash in the Secret, which ESO or an earlier release may have salted.
 
 use aws_lc_rs::cipher::{
     AES_256, DecryptionContext, EncryptionContext, PaddedBlockDecryptingKey, PaddedBlockEncryptingKey,
@@ -15,6 +15,7 @@ use super::Type::{Str, Uint32};
 use super::encoding::{from_base64, to_base64};
 use super::{Function, Outcome, function, random, variadic};
 use crate::context::Context;
+use crate::error::Fallible;
 use crate::value::Value;
 
 /// The cost of one bcrypt hash in steps, the unit of a render's limit on computation. One render can afford about 50.
@@ -48,12 +49,11 @@ const EARLIER_HASHES: usize = 3;
 /// Returns an earlier hash that matches the password, so that the Secret does not change, or else a new one.
 fn bcrypt<'a>(context: &'a Context<'a>, user: Option<&[u8]>, password: &[u8]) -> Outcome<'a> {
     if 72 < password.len() {
-        return Ok(Value::Str(
-            b"failed to encrypt string with bcrypt: bcrypt: password length exceeds 72 bytes",
-        ));
+        return Err("bcrypt cannot hash a password of more than 72 bytes".into());
     }
 
     context.spend(BCRYPT_STEPS)?;
+    let salt = salt(context, user)?;
     for earlier in std::iter::from_fn(|| context.engine.draws.as_ref()?.take_hash(user)).take(EARLIER_HASHES)
     {
         if str::from_utf8(earlier.expose()).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false))
@@ -62,8 +62,24 @@ fn bcrypt<'a>(context: &'a Context<'a>, user: Option<&[u8]>, password: &[u8]) ->
         }
     }
 
-    let hash = bcrypt::hash_with_salt(password, 10, random::bytes(context)?).map_err(|_| "bcrypt failed")?;
+    let hash = bcrypt::hash_with_salt(password, 10, salt).map_err(|_| "bcrypt failed")?;
     context.string(hash.format_for_version(bcrypt::Version::TwoA))
+}
+
+/// The salt of the next hash. It must not depend on the password, or a guess could be tested without running bcrypt.
+fn salt(context: &Context<'_>, user: Option<&[u8]>) -> Fallible<[u8; 16]> {
+    let Some(seed) = &context.engine.salt_seed else { return random::bytes(context) };
+    // A user's hash does not change when another user is added before it.
+    let position = if user.is_some() { 0 } else { context.salts.replace(context.salts.get() + 1) };
+    Ok(derive(seed.as_bytes(), &[context.name.as_bytes(), &position.to_be_bytes(), user.unwrap_or_default()]))
+}
+
+/// The first 16 bytes of the HMAC-SHA256 of `parts`.
+fn derive(key: &[u8], parts: &[&[u8]]) -> [u8; 16] {
+    let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+    parts.iter().for_each(|part| mac.update(part));
+    let tag = mac.sign();
+    std::array::from_fn(|at| tag.as_ref()[at])
 }
 
 fn htpasswd<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
@@ -71,7 +87,7 @@ fn htpasswd<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a
     let password = arguments[1].bytes();
     context.string(match arguments[2..] {
         [_, _, ..] => return Err("too many arguments".into()),
-        _ if user.contains(&b':') => [b"invalid username: ", user].concat(),
+        _ if user.contains(&b':') => return Err("the user name cannot contain a colon".into()),
         [Value::Str(b"sha")] => {
             [user, b":{SHA}", to_base64(digest::digest(&SHA1, password).as_ref()).as_bytes()].concat()
         }
@@ -92,7 +108,8 @@ fn encrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a>
         return Ok(Value::EMPTY);
     }
 
-    let iv: [u8; 16] = random::bytes(context)?;
+    // As in AES-SIV, the vector is a MAC of the text, which reveals only whether two texts are equal.
+    let iv = derive(arguments[0].bytes(), &[b"encryptAES", &buffer]);
     aes_key(arguments[0])
         .and_then(PaddedBlockEncryptingKey::cbc_pkcs7)
         .and_then(|key| key.less_safe_encrypt(&mut buffer, EncryptionContext::Iv128(iv.into())))
@@ -121,7 +138,7 @@ fn decrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a>
 fn derive_password<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     let [kind, password, user, site] = [1, 2, 3, 4].map(|at| arguments[at].bytes());
     let Some(templates) = templates(kind) else {
-        return context.string([b"cannot find password template ", kind].concat());
+        return Err("the password type must be maximum, long, medium, short, basic or pin".into());
     };
     context.fits(SCRYPT_MEMORY)?;
     context.spend(SCRYPT_STEPS)?;

@@ -142,7 +142,7 @@ fn excess(arguments: &[Value<'_>]) -> i128 {
 
 fn in_units(duration: Value<'_>, seconds: i64) -> Outcome<'_> {
     let unit = seconds * SECOND as i64;
-    Ok(Value::Float((duration.int() / unit) as f64 + (duration.int() % unit) as f64 / unit as f64))
+    Ok(Value::from_float((duration.int() / unit) as f64 + (duration.int() % unit) as f64 / unit as f64))
 }
 
 fn round_duration<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {

@@ -62,7 +62,7 @@ fn fold<'a>(
         result = operation(result, Decimal::new(*value).ok_or(NOT_FINITE)?)?;
         context.spend(result.digits.bits() as usize)?;
     }
-    Ok(Value::Float(format!("{}e{}", result.digits, result.exponent).parse().map_err(|_| NOT_FINITE)?))
+    Ok(Value::from_float(format!("{}e{}", result.digits, result.exponent).parse().map_err(|_| NOT_FINITE)?))
 }
 
 fn add(left: Decimal, right: Decimal) -> Fallible<Decimal> {

@@ -1,36 +1,35 @@
 //! Binary-to-text encodings and escaping.
 //!
-//! sprig's decoders never fail: they return Go's error message as their result, so its offset must match too.
+//! sprig's decoders return Go's error message as their result, which would become a password. These fail instead.
 
 use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use coffer_types::go::quote::is_print;
-use data_encoding::{BASE32, BASE32_NOPAD, Encoding, HEXLOWER_PERMISSIVE};
+use data_encoding::{BASE32, Encoding, HEXLOWER_PERMISSIVE};
 
 use super::Type::{Any, Str};
 use super::{Function, Outcome, function, variadic};
 use crate::context::Context;
+use crate::engine::MissingKey;
+use crate::execute::NO_VALUE;
 use crate::format;
-use crate::text::{describe, runes};
+use crate::text::runes;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("b64enc", &[Str], |c, a| c.string(to_base64(a[0].bytes()))),
     function("b64dec", &[Str], |c, a| {
-        let error =
-            || format!("illegal base64 data at input byte {}", base64_error_offset(a[0].bytes())).into();
-        c.string(from_base64(a[0].bytes()).unwrap_or_else(error))
+        c.string(from_base64(a[0].bytes()).ok_or("the value is not valid base64")?)
     }),
     function("b32enc", &[Str], |c, a| c.string(BASE32.encode(a[0].bytes()))),
     function("b32dec", &[Str], |c, a| {
-        c.string(
-            from_base32(a[0].bytes())
-                .unwrap_or_else(|at| format!("illegal base32 data at input byte {at}").into()),
-        )
+        c.string(from_base32(a[0].bytes()).ok_or("the value is not valid base32")?)
     }),
-    function("hexdec", &[Str], |c, a| c.string(from_hex(a[0].bytes()))),
+    function("hexdec", &[Str], |c, a| {
+        c.string(HEXLOWER_PERMISSIVE.decode(a[0].bytes()).map_err(|_| "the value is not valid hexadecimal")?)
+    }),
     variadic("html", &[], Any, |c, a| escape(c, a, html)),
     variadic("js", &[], Any, |c, a| escape(c, a, js)),
     variadic("urlquery", &[], Any, |c, a| escape(c, a, query)),
@@ -51,58 +50,14 @@ fn without_line_breaks(text: &[u8]) -> Vec<u8> {
     text.iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect()
 }
 
-/// The offset that Go reports for invalid base64.
-fn base64_error_offset(text: &[u8]) -> usize {
-    let mut symbols = text.iter().copied().enumerate().filter(|(_, byte)| !b"\r\n".contains(byte)).peekable();
-    let valid = std::iter::from_fn(|| {
-        symbols.next_if(|(_, byte)| byte.is_ascii_alphanumeric() || b"+/".contains(byte))
-    })
-    .count();
-
-    match (valid % 4, symbols.next(), symbols.next(), symbols.next()) {
-        (partial, None, ..) => text.len() - partial,
-        (2, Some((_, b'=')), None, _) => text.len(),
-        (2, Some((_, b'=')), Some((_, b'=')), Some((at, _))) | (3, Some((_, b'=')), Some((at, _)), _) => at,
-        (2, Some((_, b'=')), Some((at, _)), _) => at - 1,
-        (_, Some((at, _)), ..) => at,
-    }
-}
-
-/// Decodes base32 as Go does. The error is the offset that Go reports.
-fn from_base32(text: &[u8]) -> Result<Vec<u8>, usize> {
+/// Decodes base32 as Go does, ignoring line breaks and trailing bits.
+fn from_base32(text: &[u8]) -> Option<Vec<u8>> {
     static LENIENT: LazyLock<Encoding> = LazyLock::new(|| {
-        let mut specification = BASE32_NOPAD.specification();
+        let mut specification = BASE32.specification();
         specification.check_trailing_bits = false;
-        specification.encoding().unwrap_or(BASE32_NOPAD)
+        specification.encoding().unwrap_or(BASE32)
     });
-
-    let text = without_line_breaks(text);
-    let valid = text.iter().take_while(|byte| matches!(byte, b'A'..=b'Z' | b'2'..=b'7')).count();
-    let partial = valid % 8;
-    let rest = &text[valid..];
-    match rest {
-        [] if partial == 0 => {}
-        [] => return Err(valid - partial),
-        [b'=', ..] if 2 <= partial && rest.len() <= 8 => {
-            let padding = rest.get(..8 - partial).ok_or(text.len())?;
-            if let Some(at) = padding.iter().position(|byte| *byte != b'=') {
-                return Err(valid + at - 1);
-            }
-        }
-        _ => return Err(valid),
-    }
-
-    LENIENT.decode(&text[..valid]).map_err(|_| valid)
-}
-
-/// Decodes hexadecimal text, or returns Go's error message as the result.
-fn from_hex(text: &[u8]) -> Vec<u8> {
-    HEXLOWER_PERMISSIVE.decode(text).unwrap_or_else(|_| {
-        match text.iter().find(|byte| !byte.is_ascii_hexdigit()) {
-            Some(byte) => format!("encoding/hex: invalid byte: {}", describe(char::from(*byte))).into(),
-            None => "encoding/hex: odd length hex string".into(),
-        }
-    })
+    LENIENT.decode(&without_line_breaks(text)).ok()
 }
 
 /// Prints `values` and escapes each rune with `write`, which also receives the rune's original bytes.
@@ -113,6 +68,9 @@ fn escape<'a>(
 ) -> Outcome<'a> {
     let text = match values {
         [Value::Str(text)] => *text,
+        _ if context.engine.missing_key == MissingKey::Error && values.iter().any(|it| it.is_nil()) => {
+            return Err(NO_VALUE.into());
+        }
         _ => {
             let shown: Vec<_> = values
                 .iter()

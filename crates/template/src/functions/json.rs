@@ -1,4 +1,4 @@
-//! JSON and YAML. Every decoded number is a float, as in Go.
+//! JSON and YAML. Every decoded number is a float, as in Go, but it is printed with its original text.
 
 use coffer_types::Value as Tree;
 use coffer_types::codec::{json, text, yaml};
@@ -7,8 +7,9 @@ use super::Type::{Any, Str};
 use super::{Function, Outcome, function};
 use crate::context::Context;
 use crate::error::{Fallible, Fault};
-use crate::format;
 use crate::value::{Entries, ListType, MapType, Value};
+use crate::yaml::scalars;
+use crate::{format, numbers};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("mustFromJson", &[Str], from_json),
@@ -29,22 +30,30 @@ pub(super) fn or_else<'a>(outcome: Outcome<'a>, fallback: Value<'a>) -> Outcome<
 
 fn from_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     context.meter.decode_json(arguments[0].bytes())?;
-    match json::decode_untyped(arguments[0].bytes()) {
+    match json::decode_untyped(numbers::mark_json(arguments[0].bytes()).expose()) {
         Ok(decoded) => import(context, decoded.object, 0),
         Err(error) if error.0.contains("exceeded max depth") => Err(Fault::Depth),
         Err(_) => Err("the value is not valid JSON".into()),
     }
 }
 
-/// Decodes a YAML map. Invalid input yields a map with the message under the key `Error`.
+/// Decodes a YAML map. Upstream turns invalid input into a map with the message under the key `Error`. Only a template
+/// that mentions that key gets it, because any other would deliver the message as a value.
 fn from_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     context.meter.decode_yaml(arguments[0].bytes())?;
-    let message = match yaml::decode_untyped(arguments[0].bytes()).map(|decoded| decoded.object) {
+    let document = scalars::mark_numbers(arguments[0].bytes());
+    let message = match yaml::decode_untyped(document.expose()).map(|decoded| decoded.object) {
         Ok(Tree::Null) => return context.map(MapType::Any, Entries::new()),
         Ok(tree @ Tree::Object(_)) => return import(context, tree, 0),
+        Ok(Tree::String(text)) if numbers::unmarked(&text).is_some() => {
+            crate::yaml::type_error(&Tree::Int(0), "map[string]interface {}")
+        }
         Ok(other) => crate::yaml::type_error(&other, "map[string]interface {}"),
         Err(error) => crate::yaml::syntax_error(&error),
     };
+    if memchr::memmem::find(context.source, b"Error").is_none() {
+        return Err("the value is not a valid YAML map".into());
+    }
     context.map(MapType::Any, Entries::from([(&b"Error"[..], context.string(message)?)]))
 }
 
@@ -54,8 +63,12 @@ fn import<'a>(context: &'a Context<'a>, tree: Tree, depth: usize) -> Outcome<'a>
     match tree {
         Tree::Null => Ok(Value::Nil),
         Tree::Bool(flag) => Ok(Value::Bool(flag)),
-        Tree::Int(number) => Ok(Value::Float(number as f64)),
-        Tree::Float(number) => Ok(Value::Float(number)),
+        Tree::Int(number) => Ok(Value::from_float(number as f64)),
+        Tree::Float(number) => Ok(Value::from_float(number)),
+        Tree::String(text) if let Some(number) = numbers::unmarked(&text) => {
+            let text = str::from_utf8(context.keep(number.into())?).ok();
+            Ok(Value::Float(number.parse().unwrap_or_default(), text))
+        }
         Tree::String(text) => context.string(text),
         Tree::Bytes(bytes) => context.string(bytes.expose()),
         Tree::Array(items) => {
@@ -65,6 +78,7 @@ fn import<'a>(context: &'a Context<'a>, tree: Tree, depth: usize) -> Outcome<'a>
         Tree::Object(members) => {
             let mut entries = Entries::new();
             for (key, member) in members {
+                let key = numbers::unmarked(&key).unwrap_or(&key);
                 entries.insert(context.keep(key.into())?, import(context, member, depth + 1)?);
             }
             context.map(MapType::Any, entries)
@@ -81,7 +95,7 @@ fn to_pretty_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outc
 }
 
 fn to_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
-    let compact = to_json(context, arguments)?.bytes();
+    let compact = encode(context, arguments[0], Style::ForYaml)?.bytes();
     context.meter.decode_json(compact)?;
     let mut out = Vec::new();
     yaml::from_json(compact, &mut out).map_err(|_| Fault::Depth)?;
@@ -95,6 +109,8 @@ enum Style {
     Pretty,
     /// Compact JSON that does not escape `<`, `>` and `&`.
     Raw,
+    /// Compact JSON in which a number is a string if the YAML encoder would round it.
+    ForYaml,
 }
 
 fn encode<'a>(context: &'a Context<'a>, value: Value<'a>, style: Style) -> Outcome<'a> {
@@ -119,8 +135,12 @@ impl<'a> Encoder<'a> {
             Value::List(list) if list.nil => self.out.extend_from_slice(b"null"),
             Value::Bool(_) => format::write(self.context, &mut self.out, value)?,
             Value::Int(number, _) => text::int(&mut self.out, number),
-            Value::Float(number) if number.is_finite() => text::float(&mut self.out, number),
-            Value::Float(_) => return Err("json: unsupported value: the number is not finite".into()),
+            Value::Float(_, Some(text)) if self.style == Style::ForYaml && numbers::is_too_long(text) => {
+                self.string(text.as_bytes())
+            }
+            Value::Float(_, Some(text)) => self.context.append(&mut self.out, text.as_bytes())?,
+            Value::Float(number, _) if number.is_finite() => text::float(&mut self.out, number),
+            Value::Float(_, _) => return Err("json: unsupported value: the number is not finite".into()),
             Value::Str(bytes) => self.string(bytes),
             Value::Time(time) => self.string(time.format("2006-01-02T15:04:05.999999999Z07:00").as_bytes()),
             Value::Version(_) => self.string(format::to_bytes(self.context, value)?),

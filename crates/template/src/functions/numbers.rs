@@ -8,10 +8,10 @@ use crate::text::{parse_float, parse_int, utf8};
 use crate::value::{ListType, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    function("atoi", &[Str], |_, a| Ok(Value::from_int(atoi(a[0].bytes())))),
-    function("int", &[Any], |_, a| Ok(Value::from_int(to_int(a[0])))),
-    function("int64", &[Any], |_, a| Ok(Value::from_int64(to_int(a[0])))),
-    function("float64", &[Any], |_, a| Ok(Value::Float(to_float(a[0])))),
+    function("atoi", &[Str], |_, a| Ok(Value::from_int(atoi(in_range(a[0])?.bytes())))),
+    function("int", &[Any], |_, a| Ok(Value::from_int(to_int(in_range(a[0])?)))),
+    function("int64", &[Any], |_, a| Ok(Value::from_int64(to_int(in_range(a[0])?)))),
+    function("float64", &[Any], |_, a| Ok(Value::from_float(to_float(a[0])))),
     function("toDecimal", &[Any], |c, a| {
         Ok(Value::from_int64(i64::from_str_radix(&utf8(format::to_bytes(c, a[0])?), 8).unwrap_or(0)))
     }),
@@ -24,23 +24,35 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("max biggest", &[Any], Any, |_, a| fold(a, i64::max)),
     variadic("min", &[Any], Any, |_, a| fold(a, i64::min)),
     variadic("maxf", &[Any], Any, |_, a| {
-        Ok(Value::Float(a.iter().copied().map(to_float).fold(f64::NAN, f64::max)))
+        Ok(Value::from_float(a.iter().copied().map(to_float).fold(f64::NAN, f64::max)))
     }),
     variadic("minf", &[Any], Any, |_, a| {
-        Ok(Value::Float(a.iter().copied().map(to_float).fold(f64::NAN, f64::min)))
+        Ok(Value::from_float(a.iter().copied().map(to_float).fold(f64::NAN, f64::min)))
     }),
-    function("ceil", &[Any], |_, a| Ok(Value::Float(to_float(a[0]).ceil()))),
-    function("floor", &[Any], |_, a| Ok(Value::Float(to_float(a[0]).floor()))),
+    function("ceil", &[Any], |_, a| Ok(Value::from_float(to_float(a[0]).ceil()))),
+    function("floor", &[Any], |_, a| Ok(Value::from_float(to_float(a[0]).floor()))),
     variadic("round", &[Any, Int], Float, |_, a| {
         let scale = 10_f64.powf(to_float(a[1]));
         let scaled = scale * to_float(a[0]);
         let up = a.get(2).copied().map_or(0.5, to_float) <= scaled.fract();
-        Ok(Value::Float(if up { scaled.ceil() } else { scaled.floor() } / scale))
+        Ok(Value::from_float(if up { scaled.ceil() } else { scaled.floor() } / scale))
     }),
     function("until", &[Int], |c, a| sequence(c, 0, a[0].int(), a[0].int().signum())),
     function("untilStep", &[Int, Int, Int], |c, a| sequence(c, a[0].int(), a[1].int(), a[2].int())),
     variadic("seq", &[], Int, seq),
 ];
+
+/// Fails for an integer whose conversion would give another number.
+fn in_range(value: Value<'_>) -> Outcome<'_> {
+    let text = if let Value::Float(_, Some(text)) = value { text.into() } else { utf8(value.bytes()) };
+    let digits = text.strip_prefix('-').unwrap_or(&text);
+    let is_integer = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_integer && text.parse::<i64>().is_err() {
+        Err("the integer does not fit into 64 bits".into())
+    } else {
+        Ok(value)
+    }
+}
 
 /// Parses like `strconv.Atoi` with the error ignored: invalid text gives 0, and an overflow saturates.
 pub(super) fn atoi(text: &[u8]) -> i64 {
@@ -54,9 +66,10 @@ pub(super) fn atoi(text: &[u8]) -> i64 {
 pub(super) fn to_int(value: Value<'_>) -> i64 {
     match value {
         Value::Bool(flag) => flag.into(),
-        Value::Float(number) if number.abs() < i64::MAX as f64 => number as i64,
+        Value::Float(_, Some(text)) if let Ok(integer) = text.parse() => integer,
+        Value::Float(number, _) if number.abs() < i64::MAX as f64 => number as i64,
         // Go's conversion gives this result on amd64 for NaN and for a float that is out of range.
-        Value::Float(_) => i64::MIN,
+        Value::Float(_, _) => i64::MIN,
         Value::Str(bytes) => {
             let text = utf8(bytes);
             let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
@@ -73,7 +86,7 @@ pub(super) fn to_int(value: Value<'_>) -> i64 {
 
 pub(super) fn to_float(value: Value<'_>) -> f64 {
     match value {
-        Value::Float(number) => number,
+        Value::Float(number, _) => number,
         Value::Str(bytes) => parse_float(&utf8(bytes)).unwrap_or(0.0),
         _ => to_int(value) as f64,
     }

@@ -1,7 +1,7 @@
-//! Rendered YAML, read as External Secrets reads it.
+//! Reads rendered YAML.
 
-mod floats;
 mod position;
+pub(crate) mod scalars;
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,11 @@ pub use position::{Outline, SyntaxError, diagnose, position};
 
 /// Reads the output of a `KeysAndValues` template: a map of scalars.
 ///
-/// Numbers and booleans become strings by the rules of YAML 1.1, so `yes` is `true` and `007` is `7`.
+/// Numbers and booleans keep their text, such as `007` and `yes`.
 /// The error contains nothing of the document.
 pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, String> {
-    let quoted = floats::quoted(document);
-    let document = quoted.as_ref().map_or(document, SecretBytes::expose);
-    let members = match yaml::decode_string_map(document).map_err(|error| syntax_error(&error))? {
+    let quoted = scalars::as_strings(document);
+    let members = match yaml::decode_string_map(quoted.expose()).map_err(|error| syntax_error(&error))? {
         Value::Null => return Ok(BTreeMap::new()),
         Value::Object(members) => members,
         other => return Err(type_error(&other, "map[string]string")),
@@ -33,6 +32,15 @@ pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, Stri
 /// Converts one YAML document to JSON. The error contains nothing of the document.
 pub fn to_json(document: &[u8]) -> Result<serde_json::Value, String> {
     convert(yaml::decode_untyped(document))
+}
+
+/// [`to_json`] for the output of a template. A scalar that `is_inserted` becomes a string if it would lose a digit as
+/// a number, such as `007`. Those that the template's author has written follow YAML's rules.
+pub fn rendered_to_json(
+    document: &[u8],
+    is_inserted: impl Fn(&str) -> bool,
+) -> Result<serde_json::Value, String> {
+    to_json(scalars::quote_inexact(document, is_inserted).expose())
 }
 
 /// Converts every document of a YAML stream to JSON. The error contains nothing of the documents.

@@ -11,8 +11,6 @@ use crate::support::engine;
 fn functions_added_after_the_recorded_version_work() {
     for (source, expected) in [
         (r#"{{ hexdec "4a6B" }}"#, "Jk"),
-        (r#"{{ hexdec "4z" }}"#, "encoding/hex: invalid byte: U+007A 'z'"),
-        (r#"{{ hexdec "4" }}"#, "encoding/hex: odd length hex string"),
         (r#"{{ htpasswd "me" "password" "sha" }}"#, "me:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="),
         (
             r#"{{ print "junk" .leaf | certSANs }}"#,
@@ -27,6 +25,81 @@ fn functions_added_after_the_recorded_version_work() {
         assert_eq!(render(source).as_deref(), Ok(expected), "{source}");
     }
     assert!(render(r#"{{ rsaDecrypt "RSA-OAEP" "SHA1" (b64dec .oaepSHA512) .rsa }}"#).is_err());
+}
+
+#[test]
+fn no_error_or_placeholder_becomes_a_value() {
+    for source in [
+        r#"{{ b64dec "pass-word!" }}"#,
+        r#"{{ b32dec "pass-word!" }}"#,
+        r#"{{ hexdec "4z" }}"#,
+        r#"{{ hexdec "4" }}"#,
+        r#"{{ bcrypt (repeat 73 "x") }}"#,
+        r#"{{ htpasswd "a:b" "c" }}"#,
+        r#"{{ derivePassword 1 "huge" "a" "b" "c" }}"#,
+        r#"{{ fromYaml "a: [" | toJson }}"#,
+        r#"{{ fromJson "{" }}"#,
+        r#"{{ mustFromJson "{1:2}" }}"#,
+        r#"{{ mustFromJson "[01]" }}"#,
+        r#"{{ (fromJson `{"a":null}`).a }}"#,
+        r#"{{ index (dict) "a" }}"#,
+        r#"{{ index (dict) "a" | urlquery }}"#,
+        r#"{{ fromJson "12345678901234567891" | int64 }}"#,
+    ] {
+        assert!(render(source).is_err_and(|error| !error.is_parse()), "{source}");
+    }
+    for source in [
+        r#"{{ fromJson "{" | default "d" }}"#,
+        r#"{{ (fromJson `{"a":null}`).a | default "d" }}"#,
+        r#"{{ atoi "x" | default "d" }}"#,
+        r#"{{ if hasKey (fromYaml "a: [") "Error" }}d{{ end }}"#,
+    ] {
+        assert_eq!(render(source).as_deref(), Ok("d"), "{source}");
+    }
+}
+
+#[test]
+fn a_decoded_number_keeps_its_text() {
+    let json = r#"{"a":12345678901234567891,"b":[0.10,12345678],"c":"1 \" 2","d":1234567890123456789}"#;
+    let yaml = "{a: 12345678901234567891, b: [0.10, 12345678], c: 007, d: 1234567890123456789, 5: x}";
+    for (action, expected) in [
+        ("$j.a", "12345678901234567891"),
+        ("$y.a | quote", "\"12345678901234567891\""),
+        ("join `,` $j.b", "0.10,12345678"),
+        ("$y.b | toJson", "[0.10,12345678]"),
+        ("$j.d | int64", "1234567890123456789"),
+        ("$y.c", "007"),
+        ("index $y `5`", "x"),
+        ("toJson $j", json),
+        ("pick $j `a` `d` | toYaml", "a: \"12345678901234567891\"\nd: 1234567890123456789"),
+        ("eq (first $j.b) 0.1", "true"),
+        ("printf `%.1f` (first $j.b)", "0.1"),
+    ] {
+        let source =
+            format!("{{{{ $j := fromJson `{json}` }}}}{{{{ $y := fromYaml `{yaml}` }}}}{{{{ {action} }}}}");
+        assert_eq!(render(&source).as_deref(), Ok(expected), "{action}");
+    }
+}
+
+#[test]
+fn a_salted_result_changes_only_with_its_input() {
+    let engine = engine();
+    let render = |seed, source: &str| {
+        engine.with_salt_seed(seed).render("t", source.as_bytes(), Data::Flat(&DATA)).unwrap()
+    };
+    for call in
+        ["fullPemToPkcs12Pass .leaf .ec", "pemTruststoreToPKCS12Pass .root", "encryptAES .a", "bcrypt"]
+    {
+        let [first, again, other] =
+            ["p", "p", "q"].map(|last| render("uid", &format!("{{{{ {call} `{last}` }}}}")));
+        assert!(first == again && first != other, "{call}");
+    }
+    let two = render("other", "{{ bcrypt `p` }} {{ bcrypt `p` }}");
+    let (one, another) = two.expose().split_at(60);
+    assert!(
+        one != &another[1..] && one != render("uid", "{{ bcrypt `p` }}").expose(),
+        "no two hashes share a salt"
+    );
 }
 
 #[test]

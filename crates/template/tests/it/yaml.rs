@@ -2,33 +2,20 @@
 
 use coffer_template::yaml::{diagnose, position, string_map};
 
-/// Upstream formats every YAML float with `strconv.FormatFloat(value, 'g', -1, 32)`.
 #[test]
-fn floats_become_the_strings_of_upstream() {
-    for (scalar, expected) in [
-        ("12345678.0", "1.2345678e+07"),
-        ("123456789.0", "1.2345679e+08"),
-        ("1e6", "1e+06"),
-        ("100000.0", "100000"),
-        ("0.00001", "1e-05"),
-        ("-0.0", "-0"),
-        ("1_000.5", "1000.5"),
-        ("0890000000", "8.9e+08"),
-        ("98765432109876543210", "9.8765435e+19"),
-        ("1e300", "+Inf"),
-        ("-.inf", "-Inf"),
-        (".nan", "NaN"),
-        ("!!float 12345678", "1.2345678e+07"),
-        ("&anchor 2e7 # comment", "2e+07"),
-        ("12345678", "12345678"),
+fn numbers_and_booleans_keep_their_text() {
+    let plain = "12345678.0 1e6 -0.0 1_000.5 0890000000 007123 0x1F +5 98765432109876543210 1e300 -.inf .nan no On 12:30";
+    let marked = [
+        ("!!float 12345678", "12345678"),
+        ("&anchor 2e7 # comment", "2e7"),
         ("'1.0'", "1.0"),
         ("!!str 1.0", "1.0"),
-        ("1e999", "1e999"),
-        ("-inf", "-inf"),
-    ] {
-        let map = string_map(format!("é: é\na: {scalar}\nb: 1.50").as_bytes()).unwrap();
+        ("~", ""),
+    ];
+    for (scalar, expected) in plain.split(' ').map(|it| (it, it)).chain(marked) {
+        let map = string_map(format!("é: é\na: {scalar}\n010: 1.50").as_bytes()).unwrap();
         let text = |key: &str| String::from_utf8_lossy(map[key].expose()).into_owned();
-        assert_eq!([text("a"), text("b")], [expected, "1.5"], "{scalar}");
+        assert_eq!([text("a"), text("010")], [expected, "1.50"], "{scalar}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reading and finding items.
 
+use serde_json::value::RawValue;
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
@@ -14,7 +15,7 @@ use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
 };
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::pattern::NamePattern;
 use crate::stores::cloud;
 
@@ -113,18 +114,16 @@ impl Api {
         };
 
         let response = self.call(command, body).await?;
-        let body: Json = response.json()?;
+        let body = response.json::<&RawValue>()?.get();
         let value = match kind {
-            STATIC_SECRET => Some(&body[name]).filter(|value| value.is_string()),
-            "ROTATED_SECRET" => body.get("value").map_or(Some(&body), |value| {
-                let fields = value.as_object()?;
-                Some(fields.get("payload").or(fields.get("target_value")).unwrap_or(value))
+            STATIC_SECRET => json::field(body, name).filter(|value| value.starts_with('"')),
+            "ROTATED_SECRET" => json::field(body, "value").map_or(Some(body), |value| {
+                let inner = json::field(value, "payload").or_else(|| json::field(value, "target_value"));
+                value.starts_with('{').then(|| inner.unwrap_or(value))
             }),
-            _ => Some(&body),
+            _ => Some(body),
         };
-        value
-            .and_then(|value| json::bytes(&value.to_string(), Numbers::Float))
-            .ok_or_else(|| response.malformed())
+        value.and_then(json::bytes).ok_or_else(|| response.malformed())
     }
 
     async fn list(&self, folder: &str, tag: &str, listing: &mut Listing) -> Result<Vec<String>> {

@@ -132,7 +132,7 @@ fn pushed_members(push: &Push<'_>) -> Result<Members> {
 }
 
 fn parse(content: &SecretBytes) -> Option<Members> {
-    let canonical = json::canonical(utf8(content).ok()?, json::Numbers::Raw, true)?;
+    let canonical = json::canonical(utf8(content).ok()?, true)?;
     Some(json::members(&canonical)?.into_iter().map(|(name, value)| (name, value.to_string())).collect())
 }
 

@@ -14,9 +14,9 @@ use crate::contract::{
     SecretsClient, Validation, config,
 };
 use crate::https::segment;
-use crate::json;
+
 use crate::pattern::NamePattern;
-use crate::stores::cloud::read_all;
+use crate::stores::cloud::{members, read_all};
 
 #[derive(Deserialize)]
 struct Page {
@@ -102,12 +102,12 @@ impl SecretsClient for Api {
         if property.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let value = raw_members(&document.content)?.remove(property);
+        let value = split(&document.content)?.remove(property);
         value.ok_or_else(|| config(format!("property {property} not found in secret payload")).absent())
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
-        raw_members(&self.value(document, remote)?)
+        split(&self.value(document, remote)?)
     }
 
     fn property_root(&self) -> PropertyRoot {
@@ -138,9 +138,6 @@ impl SecretsClient for Api {
     }
 }
 
-/// The members of an object as JSON text. As upstream, strings keep their quotes.
-fn raw_members(payload: &SecretBytes) -> Result<SecretMap> {
-    let members = std::str::from_utf8(payload.expose()).ok().and_then(json::members);
-    let members = members.ok_or_else(|| config("the payload is not a JSON object"))?;
-    Ok(members.into_iter().map(|(name, value)| (name, value.get().to_owned().into())).collect())
+fn split(payload: &SecretBytes) -> Result<SecretMap> {
+    members(payload, "unable to read the payload")
 }

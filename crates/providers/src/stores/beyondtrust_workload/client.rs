@@ -14,7 +14,7 @@ use crate::contract::{
     SecretMap, SecretsClient, Validation, config,
 };
 use crate::https::segment;
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::pattern::NamePattern;
 use crate::stores::cloud::{list, malformed, or, string};
 
@@ -155,7 +155,7 @@ impl SecretsClient for Client {
 fn content(response: &Response) -> Result<SecretBytes> {
     let members = json::members(response.json::<&RawValue>()?.get()).unwrap_or_default();
     let values = json::member(&members, "secret").filter(|values| values.get().starts_with('{'));
-    let text = values.and_then(|values| json::canonical(values.get(), Numbers::Float, true));
+    let text = values.and_then(|values| json::canonical(values.get(), true));
     text.map(Into::into).ok_or_else(|| malformed("secret"))
 }
 

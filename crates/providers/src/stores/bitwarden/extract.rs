@@ -1,18 +1,17 @@
 //! `dataFrom.extract` of a Bitwarden secret.
 //!
-//! Upstream reads even JSON with go-yaml v3, prints nested objects as YAML and everything else with `%v`.
-//! Coffer's YAML codec follows v2, like Kubernetes, so this module adapts its input and output.
+//! Upstream reads even JSON with go-yaml v3, and prints nested objects as YAML. Coffer's YAML codec follows v2, like
+//! Kubernetes, so this module adapts its input and output. Unlike upstream, it keeps the text of every scalar, and
+//! prints a list as JSON.
 
-use coffer_types::codec::yaml;
-use coffer_types::go::float::go_float;
+use coffer_types::codec::{self, yaml};
+
 use coffer_types::{Map, Value};
 use granit_parser::{Event, Parser, ScalarStyle};
 
 use crate::contract::SecretMap;
 use crate::json;
 
-/// The words that are booleans in go-yaml v2 and strings in v3.
-const OLD_BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
 const INDENT: usize = 4;
 
 /// The members of a YAML or JSON object. The codec bounds depth and aliases.
@@ -24,12 +23,20 @@ pub(super) fn members(text: &str) -> Option<SecretMap> {
     };
     let print = |value: &Value| match value {
         Value::Object(_) => block(value, 0).trim().to_owned(),
-        _ => go_format(value),
+        Value::Array(_) => {
+            let mut text = Vec::new();
+            codec::json::encode_untyped(value, &mut text);
+            String::from_utf8_lossy(&text).into_owned()
+        }
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        _ => scalar(value, 0),
     };
     Some(members.iter().map(|(name, value)| (name.clone(), print(value).into())).collect())
 }
 
-/// Parses YAML as go-yaml v3 does, by first tagging each of [`OLD_BOOLEANS`] as a string.
+/// Parses YAML, after tagging as a string each scalar that would otherwise be printed differently, such as `no` or
+/// `007`.
 fn parse(text: &str) -> Option<Value> {
     let text = text.trim_start_matches('\u{feff}');
     let mut tagged = String::new();
@@ -38,7 +45,7 @@ fn parse(text: &str) -> Option<Value> {
     for event in Parser::new_from_str(text) {
         if let (Event::Scalar { value: word, style: ScalarStyle::Plain { .. }, tag: None, .. }, span) =
             event.ok()?
-            && OLD_BOOLEANS.iter().any(|old| old.eq_ignore_ascii_case(&word))
+            && is_reworded(&word)
         {
             tagged.extend(rest.by_ref().take(span.start.index().checked_sub(copied)?));
             tagged.push_str("!!str ");
@@ -49,19 +56,16 @@ fn parse(text: &str) -> Option<Value> {
     Some(yaml::decode_untyped(tagged.as_bytes()).ok()?.object)
 }
 
-/// Formats a value as Go's `%v` does.
-fn go_format(value: &Value) -> String {
-    match value {
-        Value::Null => "<nil>".to_owned(),
-        Value::Float(number) => go_float(*number),
-        Value::String(text) => text.clone(),
-        Value::Array(items) => format!("[{}]", items.iter().map(go_format).collect::<Vec<_>>().join(" ")),
-        Value::Object(members) => {
-            let members: Vec<_> =
-                members.iter().map(|(name, value)| format!("{name}:{}", go_format(value))).collect();
-            format!("map[{}]", members.join(" "))
-        }
-        _ => scalar(value, 0),
+/// Whether the codec reads the unquoted `word` as a boolean or a number, and prints that in another way.
+fn is_reworded(word: &str) -> bool {
+    let is_number = word.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first));
+    if !is_number && "false".len() < word.len() {
+        return false;
+    }
+    match yaml::decode_untyped(word.as_bytes()).map(|decoded| decoded.object) {
+        Ok(value @ (Value::Bool(_) | Value::Int(_) | Value::Float(_))) => scalar(&value, 0) != word,
+        Ok(_) => false,
+        Err(_) => is_number,
     }
 }
 

@@ -16,7 +16,7 @@ use crate::contract::{
 };
 use crate::credentials::jwt::RsaKey;
 use crate::https::segment;
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::property;
 use crate::stores::cloud::{malformed, members, read_all};
 
@@ -79,7 +79,7 @@ impl Client {
             return Err(absent_if(response.status == 404 && is_missing, response.error("")));
         }
         let text = std::str::from_utf8(response.body.expose()).unwrap_or_default();
-        let object = json::canonical(text, Numbers::Float, true).filter(|text| text.starts_with('{'));
+        let object = json::canonical(text, true).filter(|text| text.starts_with('{'));
         object.map(|text| Document::new(text.into())).ok_or_else(|| response.malformed())
     }
 

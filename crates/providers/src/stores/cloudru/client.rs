@@ -106,13 +106,9 @@ impl SecretsClient for Client {
         })
     }
 
-    /// Like upstream, this removes the quotes of strings but keeps their escapes.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         let members = json::members(document.text()?).ok_or_else(|| not_json(&remote.remote.key))?;
-        Ok(members
-            .into_iter()
-            .map(|(name, value)| (name, value.get().trim_matches('"').to_owned().into()))
-            .collect())
+        Ok(members.into_iter().map(|(name, value)| (name, json::raw_bytes(value))).collect())
     }
 
     fn property_root(&self) -> PropertyRoot {

@@ -12,7 +12,7 @@ use crate::contract::{
     Cause, Document, FailureKind, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result,
     SecretMap, SecretsClient, Validation, config,
 };
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::pattern::NamePattern;
 use crate::stores::cloud::{list, members, or, read_all, string};
 use crate::stores::kubernetes::api::{Api, name_segment};
@@ -103,7 +103,7 @@ impl Client {
         let response =
             self.api.send("GetObject", self.api.request(Method::GET, &path), &[&self.kind]).await?;
         let text = std::str::from_utf8(response.body.expose()).unwrap_or_default();
-        let object = json::canonical(text, Numbers::Raw, true).ok_or_else(|| response.malformed())?;
+        let object = json::canonical(text, true).ok_or_else(|| response.malformed())?;
         let version = property::get(&object, "metadata.resourceVersion")?.unwrap_or_default();
         Ok(Document::new(object.into()).with_version(version))
     }

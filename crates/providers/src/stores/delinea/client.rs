@@ -18,7 +18,7 @@ use crate::contract::{
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, is_host_label, rejection};
 use crate::https::segment;
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::property;
 use crate::stores::cloud::{malformed, or, string, utf8};
 use crate::stores::support::send_with_token;
@@ -79,7 +79,7 @@ impl SecretsClient for Client {
         let members = json::members(response.json::<&RawValue>()?.get()).unwrap_or_default();
         let data = match (&body["data"], json::member(&members, "data")) {
             (Json::Null, Some(_)) if body["path"].is_string() => Some(String::new()),
-            (Json::Object(_), Some(data)) => json::canonical(data.get(), Numbers::Float, true),
+            (Json::Object(_), Some(data)) => json::canonical(data.get(), true),
             _ => None,
         };
         Ok(Document::new(data.ok_or_else(|| response.malformed())?.into()))
@@ -94,7 +94,7 @@ impl SecretsClient for Client {
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
         let members = json::members(document.text()?).unwrap_or_default().into_iter();
-        let values = members.map(|(name, value)| Some((name, json::bytes(value.get(), Numbers::Float)?)));
+        let values = members.map(|(name, value)| Some((name, json::bytes(value.get())?)));
         values.collect::<Option<_>>().ok_or_else(|| malformed("data"))
     }
 

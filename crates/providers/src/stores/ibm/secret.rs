@@ -1,12 +1,13 @@
 //! The values that each type of secret yields.
 
+use std::collections::BTreeMap;
+
 use coffer_types::SecretBytes;
 use jiff::Timestamp;
-use serde_json::{Map, Value as Json};
 
 use crate::absence::absent_if;
 use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, config};
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::stores::cloud::{self, malformed};
 
 /// Each type, with the attributes that `extract` returns. Types without any hold a JSON object.
@@ -43,14 +44,15 @@ impl<'a> Reference<'a> {
 pub(super) struct Secret<'a> {
     remote: &'a RemoteRef,
     kind: &'a str,
-    attributes: Map<String, Json>,
+    /// The JSON text of each attribute that is not null.
+    attributes: BTreeMap<String, &'a str>,
 }
 
 impl<'a> Secret<'a> {
-    pub(super) fn new(document: &Document, remote: &'a RemoteRef) -> Result<Self> {
-        let mut attributes: Map<String, Json> =
-            serde_json::from_slice(document.content.expose()).map_err(|_| malformed("secret_type"))?;
-        attributes.retain(|_, value| !value.is_null());
+    pub(super) fn new(document: &'a Document, remote: &'a RemoteRef) -> Result<Self> {
+        let members = json::members(document.text()?).ok_or_else(|| malformed("secret_type"))?.into_iter();
+        let attributes =
+            members.map(|(name, value)| (name, value.get())).filter(|(_, value)| *value != "null").collect();
         Ok(Self { remote, kind: Reference::parse(&remote.remote.key)?.kind, attributes })
     }
 
@@ -77,9 +79,9 @@ impl<'a> Secret<'a> {
     }
 
     fn text(&self, name: &str) -> Result<SecretBytes> {
-        match self.attribute(name)? {
-            Json::String(text) => Ok(text.into()),
-            _ => Err(config(format!("key {name} of secret {} is not a string", self.remote.remote.key))),
+        match json::string(self.attribute(name)?) {
+            Some(text) => Ok(text.into()),
+            None => Err(config(format!("key {name} of secret {} is not a string", self.remote.remote.key))),
         }
     }
 
@@ -96,44 +98,43 @@ impl<'a> Secret<'a> {
                 "api_key" => "apikey",
                 other => other,
             };
-            map.insert(key.to_owned(), go_format(&self.attribute(name)?).into());
+            map.insert(key.to_owned(), json::bytes(self.attribute(name)?).ok_or_else(|| malformed(name))?);
         }
         if names.is_empty() {
             let invalid = || config("unable to unmarshal secret from JSON: the value is not a JSON object");
             let object = self.selected_value()?;
             for (name, value) in json::members(cloud::utf8(&object)?).ok_or_else(invalid)? {
-                map.insert(name, json::bytes(value.get(), Numbers::Float).ok_or_else(invalid)?);
+                map.insert(name, json::bytes(value.get()).ok_or_else(invalid)?);
             }
         }
         Ok(map)
     }
 
-    /// All attributes, as upstream's SDK encodes them: without empty collections, and times in milliseconds.
+    /// All attributes but empty collections. As in upstream's SDK, times have milliseconds.
     fn metadata(&self) -> SecretMap {
-        let is_empty = |value: &Json| {
-            value.as_array().is_some_and(Vec::is_empty) || value.as_object().is_some_and(Map::is_empty)
+        let show = |name: &str, value: &str| {
+            let text = json::string(value).filter(|_| name.ends_with("_at") || name.ends_with("_date"));
+            match text.and_then(|text| text.parse::<Timestamp>().ok()) {
+                Some(time) => Some(format!("{time:.3}").into()),
+                None => json::bytes(value)
+                    .filter(|shown| value.starts_with('"') || !matches!(shown.expose(), b"[]" | b"{}")),
+            }
         };
-        let show = |name: &str, value: &Json| {
-            let text = value.as_str().filter(|_| name.ends_with("_at") || name.ends_with("_date"));
-            let time = text.and_then(|text| text.parse::<Timestamp>().ok());
-            time.map_or_else(|| go_format(value), |time| format!("{time:.3}"))
-        };
-        let attributes = self.attributes.iter().filter(|(_, value)| !is_empty(value));
-        attributes.map(|(name, value)| (name.clone(), show(name, value).into())).collect()
+        self.attributes.iter().filter_map(|(name, value)| Some((name.clone(), show(name, value)?))).collect()
     }
 
-    fn attribute(&self, name: &str) -> Result<Json> {
+    fn attribute(&self, name: &str) -> Result<&'a str> {
         match self.attributes.get(name) {
-            Some(value) => Ok(value.clone()),
+            Some(value) => Ok(value),
             None if self.kind == "imported_cert" && matches!(name, "intermediate" | "private_key") => {
-                Ok("".into())
+                Ok(r#""""#)
             }
             None => Err(self.missing(name)),
         }
     }
 
     fn encoded(&self, name: &str) -> Result<SecretBytes> {
-        let text = json::canonical(&self.attribute(name)?.to_string(), Numbers::Float, true);
+        let text = json::canonical(self.attribute(name)?, true);
         text.map(Into::into).ok_or_else(|| malformed(name))
     }
 
@@ -152,32 +153,4 @@ impl<'a> Secret<'a> {
 fn extracted(kind: &str) -> Result<&'static [&'static str]> {
     let entry = TYPES.iter().find(|(name, _)| *name == kind);
     entry.map(|(_, attributes)| *attributes).ok_or_else(|| config(format!("unknown secret type {kind}")))
-}
-
-/// Formats a value as Go's `%v` does. The parser has bounded its depth.
-fn go_format(value: &Json) -> String {
-    match value {
-        Json::Null => "<nil>".to_owned(),
-        Json::String(text) => text.clone(),
-        Json::Array(items) => format!("[{}]", items.iter().map(go_format).collect::<Vec<_>>().join(" ")),
-        Json::Object(members) => {
-            let mut members: Vec<_> = members.iter().collect();
-            members.sort_by_key(|(name, _)| *name);
-            let members: Vec<_> =
-                members.iter().map(|(name, value)| format!("{name}:{}", go_format(value))).collect();
-            format!("map[{}]", members.join(" "))
-        }
-        Json::Bool(flag) => flag.to_string(),
-        Json::Number(number) => go_float(number.as_f64().unwrap_or_default()),
-    }
-}
-
-/// Go's `%g` format, which has an exponent below 1e-4 and from 1e6 on.
-fn go_float(number: f64) -> String {
-    let scientific = format!("{number:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
-    match exponent.parse::<i32>().unwrap_or_default() {
-        -4..6 => number.to_string(),
-        exponent => format!("{digits}e{exponent:+03}"),
-    }
 }

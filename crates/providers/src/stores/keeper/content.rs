@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use coffer_types::SecretBytes;
 use prost::Message;
 use serde::Deserialize;
-use serde_json::Value as Json;
+use serde::Serialize;
+use serde_json::value::RawValue;
 
 use crate::absence::absent_if;
 use crate::contract::{Result, SecretMap, config};
 use crate::go_json;
-use crate::json::{Numbers, canonical};
+use crate::json;
 use crate::stores::cloud::{malformed, or};
 
 /// A Keeper record and its attachments. It is a protobuf message only so that it can be passed on as the bytes of a
@@ -50,7 +51,7 @@ struct Field {
     #[serde(rename = "type")]
     kind: String,
     label: Option<String>,
-    value: Option<Vec<Json>>,
+    value: Option<Vec<Box<RawValue>>>,
 }
 
 impl Values {
@@ -77,9 +78,9 @@ impl Values {
         for (name, field) in self.named_fields() {
             let value = match field.value.as_deref().unwrap_or_default() {
                 [] => continue,
-                [Json::String(text)] => text.clone(),
+                [single] if let Some(text) = json::string(single.get()) => text,
                 [single] => encode(single)?,
-                several => encode(&several.into())?,
+                several => encode(&several)?,
             };
             all.insert(name.to_owned(), value.into());
         }
@@ -138,11 +139,7 @@ fn fields_json(fields: Option<&[Field]>, keep_empty_label: bool) -> Result<Strin
             "" if !keep_empty_label => String::new(),
             label => format!(r#""label":{},"#, quote(label)),
         };
-        Ok(format!(
-            r#"{{"type":{},{label}"value":{}}}"#,
-            quote(&field.kind),
-            encode(&field.value.clone().into())?
-        ))
+        Ok(format!(r#"{{"type":{},{label}"value":{}}}"#, quote(&field.kind), encode(&field.value)?))
     };
     fields.iter().map(object).collect::<Result<_>>().map(array)
 }
@@ -155,6 +152,7 @@ fn quote(text: &str) -> String {
     go_json::string(text.as_bytes(), true)
 }
 
-fn encode(value: &Json) -> Result<String> {
-    canonical(&value.to_string(), Numbers::Float, true).ok_or_else(|| malformed("value"))
+fn encode(value: &impl Serialize) -> Result<String> {
+    let text = serde_json::to_string(value).ok();
+    text.and_then(|text| json::canonical(&text, true)).ok_or_else(|| malformed("value"))
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 
 use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, config};
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::{go_json, property};
 
 pub(super) type Strings = BTreeMap<String, String>;
@@ -145,7 +145,7 @@ impl Secret {
         found.map(SecretBytes::from).ok_or_else(missing)
     }
 
-    /// The result of `dataFrom.extract`. With a property, values stay JSON-encoded, as in ESO.
+    /// The result of `dataFrom.extract`.
     pub(super) fn extract(&self, RemoteRef { remote, property }: &RemoteRef) -> Result<SecretMap> {
         let values = if remote.metadata {
             let metadata = self.metadata_json();
@@ -164,7 +164,8 @@ impl Secret {
         let found = found.ok_or_else(|| {
             config(format!("property {property} does not exist in key {}", remote.key)).absent()
         })?;
-        encoded_members(found.trim()).ok_or_else(|| config("failed to unmarshal secret: invalid JSON format"))
+        unquoted_members(found.trim())
+            .ok_or_else(|| config("failed to unmarshal secret: invalid JSON format"))
     }
 
     /// Returns the labels and annotations as JSON. An empty map is `null`, as Go encodes it.
@@ -180,11 +181,14 @@ pub(super) fn resource_version(body: &SecretBytes) -> String {
     if version.bytes().all(|byte| byte.is_ascii_digit()) { version } else { String::new() }
 }
 
-fn encoded_members(object: &str) -> Option<SecretMap> {
+fn unquoted_members(object: &str) -> Option<SecretMap> {
     let members = json::members(object)?.into_iter();
-    members
-        .map(|(key, value)| Some((key, json::canonical(value.get(), Numbers::Float, false)?.into())))
-        .collect()
+    members.map(|(key, value)| Some((key, unquoted(value.get())?))).collect()
+}
+
+/// A string without its quotes, and any other JSON value in its compact form.
+fn unquoted(value: &str) -> Option<SecretBytes> {
+    json::string(value).or_else(|| json::canonical(value, false)).map(Into::into)
 }
 
 fn decode(value: &str) -> Result<SecretBytes> {

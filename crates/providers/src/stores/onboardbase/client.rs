@@ -64,22 +64,17 @@ impl SecretsClient for Client {
         }
     }
 
-    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        let text = document.text()?;
-        let path = &remote.property;
-        let key = &remote.remote.key;
+    fn value(
+        &self,
+        document: &Document,
+        RemoteRef { remote, property: path }: &RemoteRef,
+    ) -> Result<SecretBytes> {
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        // Upstream returns the JSON text, so a string keeps its quotes.
-        let raw = property::get(text, path)?.and(property::get(text, &format!("{path}|@tostr"))?);
-        raw.map(Into::into).ok_or_else(|| {
-            property::not_in(
-                text,
-                path,
-                config(format!("cannot find property {path} in secret data for key: {key:?}")),
-            )
-        })
+        let missing =
+            || config(format!("cannot find property {path} in secret data for key: {:?}", remote.key));
+        property::require(document.text()?, path, missing).map(Into::into)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

@@ -13,7 +13,7 @@ use crate::budget;
 use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{Document, ProviderContext, ProviderError, Result, config};
 use crate::https::segment;
-use crate::json::{self, Numbers};
+use crate::json;
 
 /// The `error_code` of a secret that does not exist.
 const NOT_FOUND: i64 = 17_125_377;
@@ -117,7 +117,6 @@ impl Api {
         &self,
         path: &str,
         version: Option<u32>,
-        numbers: Numbers,
     ) -> Result<Option<(Document, Option<u64>)>> {
         let mut request = self.secret(Method::GET, path)?.query("includeData", "true");
         if let Some(version) = version {
@@ -125,7 +124,7 @@ impl Api {
         }
         let Some(response) = self.try_call("GetSecret", request).await? else { return Ok(None) };
         let Secret { version, metadata } = response.json()?;
-        let data = version.as_ref().and_then(|version| json::canonical(version.data?.get(), numbers, true));
+        let data = version.as_ref().and_then(|version| json::canonical(version.data?.get(), true));
         let data = data.filter(|data| data.starts_with('{') && data != "{}");
         let data = data.ok_or_else(|| ProviderError::retryable("secret version data is missing"))?;
         let id = version.and_then(|version| version.id).map(|id| id.to_string()).unwrap_or_default();

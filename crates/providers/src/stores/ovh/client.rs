@@ -13,7 +13,7 @@ use crate::contract::{
     Address, Destination, Document, Find, Found, Leftover, PropertyRoot, ProviderError, Push, PushRef,
     Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::pattern::NamePattern;
 use crate::stores::cloud::{is_json, malformed, read_all, utf8};
 use crate::stores::location::backend;
@@ -27,7 +27,7 @@ impl SecretsClient for Api {
     async fn fetch(&self, RemoteKey { key, version, .. }: &RemoteKey) -> Result<Document> {
         let number = (!version.is_empty()).then(|| version.parse()).transpose();
         let number = number.map_err(|_| config(format!("invalid secret version {version:?}")))?;
-        let found = self.read(key, number, Numbers::Float).await;
+        let found = self.read(key, number).await;
         let found =
             found.map_err(|error| error.context(&format!("failed to retrieve secret at path {key:?}")))?;
         found.map(|(document, _)| document).ok_or_else(ProviderError::not_found)
@@ -48,10 +48,7 @@ impl SecretsClient for Api {
             return Ok(SecretMap::new());
         }
         let map = json::members(utf8(&object)?).and_then(|members| {
-            members
-                .into_iter()
-                .map(|(name, value)| Some((name, json::bytes(value.get(), Numbers::Float)?)))
-                .collect()
+            members.into_iter().map(|(name, value)| Some((name, json::bytes(value.get())?))).collect()
         });
         map.ok_or_else(|| config(format!("secret property {:?} is not a JSON object", remote.property)))
     }
@@ -67,10 +64,8 @@ impl SecretsClient for Api {
             return Err(config(format!("invalid path {root:?}: cannot start with a / or contain a //")));
         }
         let paths = pattern.select(self.walk(root.trim_end_matches('/')).await?).await?;
-        read_all(paths, |path| async move {
-            Ok(self.read(&path, None, Numbers::Float).await?.map(|(document, _)| document))
-        })
-        .await
+        read_all(paths, |path| async move { Ok(self.read(&path, None).await?.map(|(document, _)| document)) })
+            .await
     }
 
     async fn validate(&self) -> Result<Validation> {
@@ -95,7 +90,7 @@ impl SecretWriter for Api {
             let body = format!(r#"{{"path":{},"version":{{"data":{data}}}}}"#, quoted(path));
             return self.write("CreateSecret", self.secrets(Method::POST), body).await;
         };
-        if selected(&members, property).is_some_and(|stored| is_same(&stored, &data)) {
+        if selected(&members, property).is_some_and(|stored| json::is_same_when_rounded(&stored, &data)) {
             return Ok(());
         }
         let cas = self.cas_required.then(|| number.ok_or_else(|| malformed("currentVersion"))).transpose()?;
@@ -143,7 +138,9 @@ impl SecretWriter for Api {
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let current = self.current(&push.remote.key).await?;
         Ok(match current.and_then(|(members, _)| selected(&members, &push.remote.property)) {
-            Some(stored) => Found::present(push, data(push).is_ok_and(|data| is_same(&stored, &data))),
+            Some(stored) => {
+                Found::present(push, data(push).is_ok_and(|data| json::is_same_when_rounded(&stored, &data)))
+            }
             None => Found::Absent,
         })
     }
@@ -174,7 +171,7 @@ impl Api {
 
     /// The members, whose numbers keep their precision, and the number of the current version.
     async fn current(&self, path: &str) -> Result<Option<(Members, Option<u64>)>> {
-        let Some((document, number)) = self.read(path, None, Numbers::Raw).await? else { return Ok(None) };
+        let Some((document, number)) = self.read(path, None).await? else { return Ok(None) };
         let members = json::members(document.text()?).ok_or_else(|| malformed("data"))?.into_iter();
         Ok(Some((members.map(|(name, value)| (name, value.to_string())).collect(), number)))
     }
@@ -216,12 +213,6 @@ fn data(push: &Push<'_>) -> Result<String> {
 /// The JSON that a push to `property` would replace.
 fn selected(members: &Members, property: &str) -> Option<String> {
     if property.is_empty() { Some(encode(members)) } else { members.get(property).cloned() }
-}
-
-/// Whether two JSON values are equal after rounding their numbers, as the service may.
-fn is_same(stored: &str, data: &str) -> bool {
-    let canonical = |text| json::canonical(text, Numbers::Float, true);
-    canonical(stored).is_some_and(|stored| Some(stored) == canonical(data))
 }
 
 fn encode(members: &Members) -> String {

@@ -17,7 +17,7 @@ use crate::contract::{
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{self, Grant, text};
 use crate::https::segment;
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::sjson::Slot;
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
@@ -233,6 +233,5 @@ fn unwrap<'a>(wrapped: Wrapped<'a>, key: &str) -> Result<&'a RawValue> {
 }
 
 fn bytes(value: &str, key: &str) -> Result<SecretBytes> {
-    json::bytes(value, Numbers::Float)
-        .ok_or_else(|| config(format!("the value of key {key} is nested too deeply")))
+    json::bytes(value).ok_or_else(|| config(format!("the value of key {key} is nested too deeply")))
 }

@@ -15,13 +15,13 @@ use crate::contract::{
     Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::pattern::NamePattern;
+use crate::property;
 use crate::sjson::Rest;
 use crate::stores::cloud::{
     empties_in_steps, inspect_property, lacks_properties, members, or, property_part, property_value,
     with_property, without_property,
 };
 use crate::stores::location::{backend, is_gone};
-use crate::{json, property};
 
 const LATEST_ENABLED: &str = "latest_enabled";
 const PAGE_SIZE: usize = 50;
@@ -77,15 +77,7 @@ impl SecretsClient for Api {
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let found = property::require(document.text()?, path, ProviderError::not_found)?;
-        // A lookup reformats a number, but keeps its source text when it collects it into a list.
-        if found.parse::<f64>().is_ok()
-            && let Some(list) = property::get(document.text()?, &format!("[{path}]"))?
-            && let Some([number]) = json::items(&list).as_deref()
-        {
-            return Ok(json::raw_bytes(number));
-        }
-        Ok(found.into())
+        property::require(document.text()?, path, ProviderError::not_found).map(Into::into)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

@@ -13,7 +13,7 @@ use crate::contract::{
     Document, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::https::segment;
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::property;
 use crate::stores::cloud::{is_json, list, malformed};
 
@@ -171,5 +171,5 @@ fn parse(document: &Document) -> Result<Json> {
 
 fn object(value: &SecretBytes) -> Option<SecretMap> {
     let members = json::members(std::str::from_utf8(value.expose()).ok()?)?.into_iter();
-    members.map(|(name, value)| Some((name, json::bytes(value.get(), Numbers::Float)?))).collect()
+    members.map(|(name, value)| Some((name, json::bytes(value.get())?))).collect()
 }

@@ -15,7 +15,7 @@ use crate::contract::{
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, grant};
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::stores::cloud::{list, malformed, string, utf8};
 use crate::stores::support::send_with_token;
 
@@ -88,9 +88,7 @@ impl SecretsClient for Client {
         let mut matches = parse(document)?.into_iter();
         if property.is_empty() {
             let data = json!(matches.next().ok_or_else(ProviderError::not_found)?).to_string();
-            return json::canonical(&data, Numbers::Raw, true)
-                .map(Into::into)
-                .ok_or_else(|| malformed("data"));
+            return json::canonical(&data, true).map(Into::into).ok_or_else(|| malformed("data"));
         }
         let value = matches.flatten().flatten().find_map(|mut values| values.remove(property));
         Ok(value.ok_or_else(ProviderError::not_found)?.unwrap_or_default().into())

@@ -7,7 +7,7 @@ use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use crate::contract::{Document, FailureKind, ProviderError, RemoteKey, SecretMap, SecretsClient, config};
-use crate::json::{self, Numbers};
+use crate::json::{self, field};
 use crate::property;
 
 /// The fields of Vault's own metadata that are returned alongside a secret's custom metadata.
@@ -73,13 +73,9 @@ pub(super) fn entry(body: &SecretBytes, version_two: bool) -> Result<Entry, Prov
     Ok(Entry { object, version: metadata.and_then(|metadata| field(metadata, "version")?.parse().ok()) })
 }
 
-fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
-    json::members(object)?.into_iter().rfind(|(key, _)| key == name).map(|(_, value)| value.get())
-}
-
 /// JSON as Go's encoder writes it, with numbers unchanged.
 pub(super) fn canonical(text: &str) -> Result<String, ProviderError> {
-    json::canonical(text, Numbers::Raw, true).ok_or_else(|| config("failed to unmarshall JSON"))
+    json::canonical(text, true).ok_or_else(|| config("failed to unmarshall JSON"))
 }
 
 pub(crate) fn unreadable() -> ProviderError {
@@ -119,20 +115,20 @@ pub(super) fn find(text: &str, property: &str) -> Result<Option<SecretBytes>, Pr
 /// One key of the object.
 pub(crate) fn exact(text: &str, key: &str) -> Result<Option<SecretBytes>, ProviderError> {
     let members = json::members(text).ok_or_else(|| config("failed to unmarshall JSON"))?;
-    Ok(json::member(&members, key).and_then(|value| json::bytes(value.get(), Numbers::Raw)))
+    Ok(json::member(&members, key).and_then(|value| json::bytes(value.get())))
 }
 
 pub(crate) fn missing(property: &str) -> ProviderError {
     config(format!("cannot find secret data for key: {property:?}")).absent()
 }
 
-/// The members of a JSON object; numbers go through a float, as upstream's do.
+/// The members of a JSON object.
 pub(crate) fn map(whole: SecretBytes) -> Result<SecretMap, ProviderError> {
     let invalid = || config("failed to unmarshall JSON");
     let text = std::str::from_utf8(whole.expose()).map_err(|_| invalid())?;
     let members = json::members(text).ok_or_else(invalid)?;
     let values = members.into_iter().map(|(key, value)| {
-        let value = json::bytes(value.get(), Numbers::Float).ok_or_else(invalid)?;
+        let value = json::bytes(value.get()).ok_or_else(invalid)?;
         Ok((key, value))
     });
     values.collect()

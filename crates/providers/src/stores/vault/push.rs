@@ -201,9 +201,8 @@ impl Client {
     /// Whether a read would return the same for the `stored` and the `wanted` fields, so that a push can be skipped. KV
     /// v2 returns each number through a float64, and writing `1.0` again for its `1` would push out the history.
     fn reads_alike(&self, stored: &Fields, wanted: &Fields) -> bool {
-        let rounded = |fields: &Fields| json::canonical(&encode(fields), json::Numbers::Float, true);
         stored == wanted
-            || self.mount.versioned && rounded(stored).is_some_and(|it| Some(it) == rounded(wanted))
+            || self.mount.versioned && json::is_same_when_rounded(&encode(stored), &encode(wanted))
     }
 
     /// Deletes `properties` from the secret at `key`, where "" is the whole secret, and returns what it left on

@@ -128,10 +128,9 @@ impl SecretsClient for Client {
         found.ok_or_else(|| config(format!("property {name:?} not found in secret")).absent())
     }
 
-    /// Splits a JSON object. Strings keep their quotes, as they do upstream.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         let object = self.value(document, remote)?;
-        Ok(members(&object)?.into_iter().map(|(name, value)| (name, value.get().to_owned().into())).collect())
+        Ok(members(&object)?.into_iter().map(|(name, value)| (name, json::raw_bytes(value))).collect())
     }
 
     fn property_root(&self) -> PropertyRoot {

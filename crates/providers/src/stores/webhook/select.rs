@@ -4,7 +4,7 @@ use coffer_types::SecretBytes;
 
 use super::jsonpath;
 use crate::contract::{ProviderError, Result, SecretMap};
-use crate::json::{self, Numbers};
+use crate::json;
 
 /// The value at `path`, or the whole body for "". A list stands for its first element.
 pub(crate) fn value(body: &SecretBytes, path: &str) -> Result<SecretBytes> {
@@ -16,11 +16,7 @@ pub(crate) fn value(body: &SecretBytes, path: &str) -> Result<SecretBytes> {
     while let Some(items) = json::items(first) {
         first = items.first().ok_or_else(|| failure("filter worked but didn't get any result"))?.get();
     }
-    match first.parse::<f64>() {
-        // Upstream rounds, and the Secret must not change.
-        Ok(number) => Ok(format!("{number:.0}").into()),
-        Err(_) => bytes(first),
-    }
+    bytes(first)
 }
 
 /// The members of the object at `path`, which may be encoded in a string.
@@ -66,7 +62,7 @@ fn select(body: &SecretBytes, path: &str) -> Result<String> {
 }
 
 fn bytes(value: &str) -> Result<SecretBytes> {
-    json::bytes(value, Numbers::Float).ok_or_else(|| failure("failed to parse response json from jsonpath"))
+    json::bytes(value).ok_or_else(|| failure("failed to parse response json from jsonpath"))
 }
 
 fn failure(message: &str) -> ProviderError {

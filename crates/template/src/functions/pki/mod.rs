@@ -1,7 +1,7 @@
 //! Keys, certificates and their containers.
 //!
 //! Library errors are replaced by fixed messages, because they can quote their input.
-//! RSA and ECDSA keys, signatures and PKCS#12 salts take their randomness from the libraries.
+//! RSA and ECDSA keys and signatures take their randomness from the libraries.
 
 mod chain;
 mod issue;
@@ -10,6 +10,7 @@ mod key;
 mod pem;
 mod pkcs12;
 mod rounds;
+mod salts;
 
 use self::issue::Request;
 use super::Type::{Certificate, Int, List, Str};

@@ -1,12 +1,13 @@
 //! PKCS#12 archives. They are read as raw bytes and written as base64.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use coffer_types::SecretBytes;
 use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, Pkcs12Archive, PrivateKey, PrivateKeyChain};
 
 use super::chain::{self, Link, MALFORMED};
 use super::key::{Key, UNREADABLE};
 use super::pem::Blocks;
-use super::rounds;
+use super::{rounds, salts};
 use crate::context::Context;
 use crate::error::{Fallible, Fault};
 use crate::functions::Outcome;
@@ -14,8 +15,6 @@ use crate::functions::encoding::to_base64;
 use crate::text::utf8;
 use crate::value::Value;
 
-/// The number of key derivation rounds in a written archive, which is the same as upstream's.
-const ITERATIONS: u32 = 2048;
 /// The cost of reading or writing one PKCS#12 archive in steps, the unit of a render's limit on computation.
 const ARCHIVE_STEPS: usize = 100_000;
 /// The cost in steps of each round of key derivation when an archive is read.
@@ -108,7 +107,8 @@ fn from_pem(text: &[u8], max_certificates: usize) -> Fallible<Vec<Certificate>> 
 fn write<'a>(context: &'a Context<'a>, store: &KeyStore, password: Option<&Value<'a>>) -> Outcome<'a> {
     context.spend(ARCHIVE_STEPS)?;
     let password = utf8(password.map_or(b"", |password| password.bytes()));
-    let archive =
-        store.writer(&password).encryption_iterations(ITERATIONS).mac_iterations(ITERATIONS).write();
-    context.string(to_base64(&archive.map_err(|_| "unable to encode pkcs12")?))
+    // One round suffices, because the archive is encrypted again.
+    let archive = store.writer(&password).encryption_iterations(1).mac_iterations(1).write().ok();
+    let archive = archive.and_then(|archive| salts::replace(SecretBytes::new(archive).expose(), &password));
+    context.string(to_base64(&archive.ok_or("unable to encode pkcs12")?))
 }

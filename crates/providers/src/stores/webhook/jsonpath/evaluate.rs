@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 
 use super::{Error, Expression, Step, WORK_LIMIT};
-use crate::json::{self, Numbers};
+use crate::json;
 use crate::property::WORK_PER_STEP;
 
 /// What visiting one JSON value counts for against a JSONPath's limit on work, in bytes, besides its length.
@@ -38,8 +38,9 @@ impl<'a> Evaluator<'a> {
             Expression::Current(steps) => self.path(steps, current),
             Expression::Compare { operands, equal } => {
                 let both = self.value(&operands[0], current)?.zip(self.value(&operands[1], current)?);
-                let canonical = |text: &str| json::canonical(text, Numbers::Float, false);
-                Ok(both.map(|(left, right)| ((canonical(&left) == canonical(&right)) == *equal).to_string()))
+
+                Ok(both
+                    .map(|(left, right)| (json::is_same_when_rounded(&left, &right) == *equal).to_string()))
             }
         }
     }

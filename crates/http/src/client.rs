@@ -56,7 +56,7 @@ impl SystemNetwork {
     /// Creates a client with these options. It fails if their TLS material is invalid.
     pub fn client(&self, options: Options) -> Result<Https, TransportError> {
         let has_default_tls = options.tls == Tls::default() && options.server_name.is_none();
-        let pool = if has_default_tls && !options.single_connection && !options.grpc {
+        let pool = if has_default_tls && !options.single_connection && !options.grpc && !options.direct {
             let shared = if options.remote_only { &self.shared_remote_only } else { &self.shared };
             shared.get_or_init(|| self.pool(&options)).clone()?
         } else {
@@ -65,7 +65,7 @@ impl SystemNetwork {
 
         Ok(Https {
             pool,
-            proxies: self.proxies.clone(),
+            proxies: self.proxies(&options),
             created: self.clock.monotonic(),
             clock: self.clock.clone(),
             timeout: options.timeout,
@@ -73,6 +73,10 @@ impl SystemNetwork {
             keep_trailers: options.grpc,
             remote_only: options.remote_only,
         })
+    }
+
+    fn proxies(&self, options: &Options) -> Arc<Proxies> {
+        if options.direct { Arc::default() } else { self.proxies.clone() }
     }
 
     fn pool(&self, options: &Options) -> Result<Arc<Pool>, TransportError> {
@@ -93,7 +97,7 @@ impl SystemNetwork {
         }
 
         let idle = if options.single_connection { 1 } else { MAX_IDLE_CONNECTIONS };
-        let proxies = self.proxies.clone();
+        let proxies = self.proxies(options);
         let resolver = self.resolver.clone();
         let Options { grpc: is_grpc, remote_only, .. } = *options;
         Ok(Arc::new(Pool::new(options.single_connection, move |url| {

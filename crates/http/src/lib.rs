@@ -93,6 +93,8 @@ pub struct Options {
     pub single_connection: bool,
     /// Use only HTTP/2 and append trailers to [`Answer::headers`], as gRPC requires.
     pub grpc: bool,
+    /// Use no proxy. A machine's metadata service needs that, because a proxy would reach its own, and see the tokens.
+    pub direct: bool,
     /// The time limit of one request, including its response body.
     pub timeout: Duration,
     /// The largest response body, in bytes.
@@ -116,6 +118,7 @@ impl From<Tls> for Options {
             server_name: None,
             single_connection: false,
             grpc: false,
+            direct: false,
             timeout: DEADLINE,
             body_limit: BODY_LIMIT,
             remote_only: false,

@@ -24,6 +24,8 @@ struct Details {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Parse,
+    /// A call has too many or too few arguments, which Go notices only when it executes that call.
+    Arguments,
     Execute,
 }
 
@@ -48,6 +50,11 @@ impl Error {
     /// Whether the template is invalid whatever its data.
     pub fn is_parse(&self) -> bool {
         self.0.phase == Phase::Parse
+    }
+
+    /// Whether a function has the wrong number of arguments, so that its call fails with any data.
+    pub fn is_argument_count(&self) -> bool {
+        self.0.phase == Phase::Arguments
     }
 
     /// Returns the template's line in which the error occurred, starting at 1.
@@ -85,6 +92,8 @@ impl std::error::Error for Error {}
 pub(crate) enum Fault {
     #[error("{0}")]
     Invalid(String),
+    #[error("{0}")]
+    ArgumentCount(String),
     #[error(transparent)]
     Limit(#[from] Limit),
     #[error("exceeded the output limit of {} MiB", limits::OUTPUT >> 20)]

@@ -1,6 +1,6 @@
 //! Compares what a workload reads with what the ExternalSecrets in the files deliver. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::eso;
 use coffer_model::eso::generator::ClusterSpec;
@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 
 use super::documents::{Manifest, is_placeholder};
 use super::index::Index;
+use super::report::MAX_PROBLEMS;
 use crate::manifests::nearest;
 
 /// The field paths of the pod spec in a workload, a CronJob and a Pod.
@@ -27,10 +28,19 @@ pub(super) fn check<'a>(workload: &'a Manifest<'a>, index: &Index<'a>, engine: &
     let namespace = index.namespace_of(workload);
 
     let mut problems = fixed_user_names(workload, pod_path, index, engine);
+    // A workload can read thousands of keys of one Secret, whose ExternalSecrets are parsed only once.
+    let mut written = BTreeMap::new();
     for field in ["initContainers", "containers"] {
         for (container_index, container) in numbered(&at(pod_path)[field]) {
             for (variable_index, variable) in numbered(&container["env"]) {
-                let problem = missing_key(&variable["valueFrom"]["secretKeyRef"], namespace, index);
+                let reference = &variable["valueFrom"]["secretKeyRef"];
+                let Some(secret) = reference["name"].as_str() else { continue };
+                let keys = written.entry(secret).or_insert_with(|| written_keys(secret, namespace, index));
+                // The search for a similar name costs a pass over all keys, and no more problems would be reported.
+                if MAX_PROBLEMS <= problems.len() {
+                    return problems;
+                }
+                let problem = keys.as_ref().and_then(|keys| missing_key(reference, secret, keys));
                 let path = [field, &container_index, "env", &variable_index, "valueFrom", "secretKeyRef"];
                 problems.extend(problem.map(|problem| problem.under(&path).under(pod_path)));
             }
@@ -103,20 +113,23 @@ fn changing_outputs(generator: &Manifest<'_>) -> Option<Outputs> {
     Outputs::of_generator(spec["kind"].as_str()?, &inner)
 }
 
-/// Reports a `secretKeyRef` to a key that none of the Secret's ExternalSecrets writes.
-fn missing_key(reference: &Json, namespace: &str, index: &Index<'_>) -> Option<Problem> {
-    let secret = reference["name"].as_str()?;
-    let key =
-        reference["key"].as_str().filter(|key| !is_placeholder(key) && reference["optional"] != true)?;
+/// All keys of the Secret `secret`, or `None` unless the ExternalSecrets in the files show them.
+fn written_keys(secret: &str, namespace: &str, index: &Index<'_>) -> Option<BTreeSet<String>> {
     let writers = index.writers(namespace, secret);
     if writers.is_empty() || !index.find("Secret", namespace, secret).is_empty() {
         return None;
     }
-
     let mut keys = BTreeSet::new();
     for writer in writers {
         keys.extend(delivered_keys(writer)?);
     }
+    Some(keys)
+}
+
+/// Reports a `secretKeyRef` to a key that is not among the `keys` of its Secret.
+fn missing_key(reference: &Json, secret: &str, keys: &BTreeSet<String>) -> Option<Problem> {
+    let key =
+        reference["key"].as_str().filter(|key| !is_placeholder(key) && reference["optional"] != true)?;
     if keys.contains(key) {
         return None;
     }

@@ -15,6 +15,10 @@ use super::sources::File;
 /// these, or if an argument names its file.
 const SIGNS_OF_RELEVANCE: [&str; 2] = ["external-secrets.io/v1", "coffer.dev/"];
 
+/// The most memory that the YAML aliases of all documents may expand to. The parser limits only each document, and
+/// all of them are kept.
+const MAX_EXPANSION: usize = 64 << 20;
+
 /// The manifests of all files.
 pub(super) struct Parsed<'a> {
     pub(super) manifests: Vec<Manifest<'a>>,
@@ -46,6 +50,7 @@ pub(super) struct Manifest<'a> {
 /// Parses every document in `files`, and adds the encoding and syntax errors to `findings`.
 pub(super) fn parse<'a>(files: &'a [File], findings: &mut Findings) -> Parsed<'a> {
     let mut parsed = Parsed { manifests: Vec::new(), unparsed: 0 };
+    let mut expansion_left = MAX_EXPANSION;
     for (file_number, file) in files.iter().enumerate() {
         let is_relevant =
             |text: &str| file.is_named || SIGNS_OF_RELEVANCE.iter().any(|sign| text.contains(sign));
@@ -58,6 +63,16 @@ pub(super) fn parse<'a>(files: &'a [File], findings: &mut Findings) -> Parsed<'a
             let document = Document { file, file_number, text, line_offset, outline: OnceCell::new() };
             // JSON comes first, because YAML has no surrogate pairs.
             match serde_json::from_str(text).or_else(|_| yaml::to_json(text.as_bytes())) {
+                Ok(json) if !fits(&json, text, &mut expansion_left) => {
+                    let problem =
+                        Problem::error(&[], "the YAML aliases of all documents expand to more than 64 MiB");
+                    findings.add_at(
+                        file_number,
+                        file,
+                        line_offset + 1,
+                        &problem.with_remedy("check fewer files at once"),
+                    );
+                }
                 Ok(json) => add_manifests(&Rc::new(document), Vec::new(), json, &mut parsed.manifests),
                 Err(_) if is_relevant(text) && !is_unrendered(file, text) => {
                     let (line, problem) = document.syntax_problem();
@@ -68,6 +83,27 @@ pub(super) fn parse<'a>(files: &'a [File], findings: &mut Findings) -> Parsed<'a
         }
     }
     parsed
+}
+
+/// Deducts from `left` what the aliases in `text` have added to its `json`, unless that is more than is left.
+fn fits(json: &Json, text: &str, left: &mut usize) -> bool {
+    if !text.contains('*') {
+        return true;
+    }
+    // Without aliases, each value needs at least a byte of text.
+    let expansion = size(json).saturating_sub(text.len() * size_of::<Json>());
+    left.checked_sub(expansion).map(|rest| *left = rest).is_some()
+}
+
+/// The approximate memory of `json`, whose depth the parser has limited.
+fn size(json: &Json) -> usize {
+    size_of::<Json>()
+        + match json {
+            Json::String(text) => text.len(),
+            Json::Array(items) => items.iter().map(size).sum(),
+            Json::Object(members) => members.iter().map(|(name, member)| name.len() + size(member)).sum(),
+            _ => 0,
+        }
 }
 
 /// Whether `text` seems to be an unrendered template of Ansible or a similar tool, found while searching a folder.
@@ -211,5 +247,20 @@ fn contains_placeholder(value: &Json) -> bool {
         Json::Array(items) => items.iter().any(contains_placeholder),
         Json::Object(members) => members.values().any(contains_placeholder),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_aliases_of_all_documents_share_one_limit() {
+        let aliased = format!("a: &a {}\nb: [{}]", "x".repeat(1000), ["*a"; 300].join(","));
+        let plain = format!("glob: '*'\nb: [{}]", ["1"; 10_000].join(","));
+        let mut left = 300_000;
+        let results = [&plain, &aliased, &aliased, &plain]
+            .map(|text| fits(&yaml::to_json(text.as_bytes()).unwrap(), text, &mut left));
+        assert_eq!(results, [true, true, false, true]);
     }
 }

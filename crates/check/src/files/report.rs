@@ -11,7 +11,7 @@ use super::sources::File;
 use crate::report::Outcome;
 
 /// The most problems that are reported for one manifest.
-const MAX_PROBLEMS: usize = 20;
+pub(super) const MAX_PROBLEMS: usize = 20;
 /// The length at which a finding's text is cut. It can contain a name from a manifest, which has no length limit.
 const MAX_TEXT_CHARS: usize = 1000;
 

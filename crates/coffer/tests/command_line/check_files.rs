@@ -84,6 +84,7 @@ fn a_field_that_the_store_cannot_apply_is_reported_at_its_line() {
 /// Each row has the text of `APP` to replace, its replacement, a part of the line that must be reported, and a part of
 /// the expected message.
 const ERRORS: &[(&str, &str, &str, &str)] = &[
+    ("| urlquery", "| replace `a`", "replace", "wrong number of args for replace"),
     (
         "secretStoreRef:",
         "secretStorRef:",
@@ -143,6 +144,13 @@ const ERRORS: &[(&str, &str, &str, &str)] = &[
 
 /// Mistakes that cause only a warning. The columns are those of `ERRORS`.
 const WARNINGS: &[(&str, &str, &str, &str)] = &[
+    (
+        "rewrite:\n        - regexp: {source: password, target: key}",
+        "rewrite: [regexp: {source: password, target: key}, regexp: {source: (x), target: $1_a}]",
+        "$1_a",
+        "fix: write ${1}_a",
+    ),
+    ("{{ .username }}:", "{{ .username | b64dec }}{{ .pasword }}:", "pasword", "map has no entry"),
     ("keep-for", "keepfor", "keepfor", "has no effect\n  fix: did you mean coffer.dev/keep-for?"),
     (
         ", kind: ClusterSecretStore}",

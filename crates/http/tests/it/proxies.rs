@@ -75,3 +75,16 @@ async fn https_is_tunnelled_and_only_the_proxy_sees_its_password() {
     assert!(head.starts_with("CONNECT 127.0.0.1:") && head.contains("Basic YW5uOnBAc3M="), "{head}");
     assert_eq!(server.requests()[0].request.header("proxy-authorization"), "");
 }
+
+#[tokio::test]
+async fn a_direct_client_uses_no_proxy() {
+    let [server, proxy] = ["server", "proxy"].map(|name| MockServer::http(always(Response::new(200, name))));
+    let network = SystemNetwork::new(
+        Proxies::fixed(proxy.url()).unwrap(),
+        Arc::new(SimClock::new(Timestamp::UNIX_EPOCH)),
+    );
+    for (direct, expected) in [(false, "proxy"), (true, "server"), (false, "proxy")] {
+        let client = network.client(Options { direct, ..Options::default() }).unwrap();
+        assert_eq!(client.send(get(server.url())).await.unwrap().body.expose(), expected.as_bytes());
+    }
+}

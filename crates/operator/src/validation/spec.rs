@@ -8,6 +8,7 @@ use coffer_model::eso::generator::ClusterSpec;
 use coffer_model::eso::{self, validate_external_secret};
 use coffer_providers::contract::{Find, SecretMap};
 use coffer_providers::pattern;
+use coffer_resolver::fetch::has_misspelled_group;
 use coffer_resolver::render::check_rewrites;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Source, Spec};
 use coffer_template::{Data, Engine, Meter};
@@ -99,6 +100,16 @@ fn of_entries(spec: &Spec, engine: &Engine) -> Vec<Problem> {
             problems.push(
                 Problem::warning(&["dataFrom", &index, "rewrite"], message)
                     .with_remedy("use letters, digits, '-', '_' and '.'"),
+            );
+        }
+        if entry
+            .rewrites
+            .iter()
+            .any(|it| matches!(it, Rewrite::Regexp(rule) if has_misspelled_group(&rule.target)))
+        {
+            let message = "a target such as $1_a names the group 1_a, which does not exist and is empty";
+            problems.push(
+                Problem::warning(&["dataFrom", &index, "rewrite"], message).with_remedy("write ${1}_a"),
             );
         }
         if let Source::Find(Find { name: Some(source), .. }) = &entry.source

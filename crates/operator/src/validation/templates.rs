@@ -16,8 +16,9 @@ pub(super) fn check_template(
     keys: Option<&BTreeSet<&str>>,
     engine: &Engine,
 ) -> Vec<Problem> {
+    // The text is valid base64 and hexadecimal, so that a decoder does not end the trial before a later mistake.
     let placeholders: Option<SecretMap> =
-        keys.map(|keys| keys.iter().map(|key| ((*key).to_owned(), "x".to_owned().into())).collect());
+        keys.map(|keys| keys.iter().map(|key| ((*key).to_owned(), "aaaa".to_owned().into())).collect());
     let check = |path: &[&str], text: &str| check_text(path, text, placeholders.as_ref(), engine);
 
     let mut problems = Vec::new();
@@ -101,6 +102,9 @@ fn check_text(
 
     let render = |values: &SecretMap| engine.render(name, text.as_bytes(), Data::Flat(values)).err();
     let error = render(placeholders)?;
+    if error.is_argument_count() {
+        return Some(Problem::error(path, error));
+    }
     // A function may only have rejected a placeholder. That error stays the same when every word is a key.
     let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
     let mut complete = SecretMap::from_iter(words.map(|word| (word.to_owned(), Vec::new().into())));

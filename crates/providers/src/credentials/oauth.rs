@@ -64,7 +64,7 @@ pub(crate) fn metadata_client(context: &ProviderContext, provider: &'static str)
     if context.variable(METADATA_DISABLED) == Some("true") {
         return Err(ProviderError::auth(METADATA_DISABLED_ERROR.to_owned()).caused_by(Cause::NoIdentity));
     }
-    let options = Options { timeout: METADATA_TIMEOUT, ..Options::default() };
+    let options = Options { timeout: METADATA_TIMEOUT, direct: true, ..Options::default() };
     context.http(provider, options)
 }
 

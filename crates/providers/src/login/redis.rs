@@ -14,6 +14,11 @@ use crate::contract::{ProviderContext, ProviderError, Result, config};
 /// The most bytes that the server may send. The response to `AUTH` is one line.
 const RESPONSE_LIMIT: u64 = 512;
 
+const CLOSED_PLAIN: &str = "the connection was closed. Check whether the server needs TLS";
+/// With TLS 1.3, a server rejects a client without a certificate only after the handshake.
+const CLOSED_TLS: &str = "the connection was closed after the TLS handshake. Check whether the server requires a client certificate, \
+    which a login check cannot send";
+
 impl RedisServer {
     /// Logs in within the deadline. An error names the server.
     pub(super) async fn log_in(&self, credential: &Credential, context: &ProviderContext) -> Result<()> {
@@ -31,7 +36,7 @@ impl RedisServer {
             .map_err(|error| failure(&error))?;
 
         let trust = match self.tls {
-            TlsMode::Disable => return authenticate(stream, credential).await,
+            TlsMode::Disable => return authenticate(stream, credential, CLOSED_PLAIN).await,
             TlsMode::Require => Ok(Trust::insecure()),
             TlsMode::VerifyCa | TlsMode::VerifyFull => Trust::new(self.authority.as_deref()),
         };
@@ -40,14 +45,17 @@ impl RedisServer {
         let name = ServerName::try_from(self.host.clone())
             .map_err(|_| config("the host is no valid name for TLS"))?;
         let stream = TlsConnector::from(std::sync::Arc::new(tls)).connect(name, stream).await;
-        authenticate(stream.map_err(|error| failure(&error))?, credential).await
+        authenticate(stream.map_err(|error| failure(&error))?, credential, CLOSED_TLS).await
     }
 }
 
+/// Sends `AUTH`. `closed` is the message for a server that ends the connection instead of responding.
 async fn authenticate(
     stream: impl AsyncRead + AsyncWrite + Send + 'static,
     credential: &Credential,
+    closed: &str,
 ) -> Result<()> {
+    let login_error = |error| login_error(error, closed);
     let (reader, writer) = tokio::io::split(stream);
     let stream = tokio::io::join(reader.take(RESPONSE_LIMIT), writer);
 
@@ -78,7 +86,7 @@ async fn authenticate(
 }
 
 /// Describes a failed login. The server's own message is not used, because it can quote the command.
-fn login_error(error: RedisError) -> ProviderError {
+fn login_error(error: RedisError, closed: &str) -> ProviderError {
     let detail = error.detail().unwrap_or_default();
     match error.code() {
         Some("WRONGPASS") => ProviderError::auth("the user or password is wrong, or the user is disabled"),
@@ -90,7 +98,7 @@ fn login_error(error: RedisError) -> ProviderError {
         {
             ProviderError::auth("the server has no password")
         }
-        _ if error.is_io_error() => failure(&"the connection was closed. Check whether the server needs TLS"),
+        _ if error.is_io_error() => failure(&closed),
         _ => failure(&"the server did not accept the connection"),
     }
 }

@@ -20,6 +20,12 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         ));
     };
 
+    if scheme.contains("sentinel") {
+        return Err(config(
+            "a Sentinel's URL does not name the server that has the password; use a redis:// URL of that server",
+        ));
+    }
+
     // Split the rest, which has the form `USER:PASSWORD@HOST:PORT/NAME?QUERY`. An IPv6 host is in brackets.
     let (user, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
     if user.contains(['/', '?']) {
@@ -32,7 +38,9 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         None => (address, None),
     };
 
-    let (username, password) = user.split_once(':').unwrap_or((user, ""));
+    // As for redis-cli, a Redis URL without a colon has only a password.
+    let alone = if protocol == Protocol::Redis { ("", user) } else { (user, "") };
+    let (username, password) = user.split_once(':').unwrap_or(alone);
     let credential =
         (!user.is_empty()).then_some(Credential::new(decode(username)?, decode(password)?.into()));
 
@@ -118,6 +126,7 @@ mod tests {
     fn a_server_is_shown_without_the_login_in_its_url() {
         for (url, server, user) in [
             ("redis://:p%40ss@cache/0", "redis://cache:6379", ""),
+            ("redis://p%40ss@cache", "redis://cache:6379", ""),
             ("rediss://ann:p%40ss@[::1]:6380", "rediss://[::1]:6380", "ann"),
             ("https://ann:p%40ss@api/me", "https://api/me", "ann"),
             ("db+postgresql://ann:p%40ss@db/shop", "postgresql://db:5432/shop", "ann"),
@@ -135,6 +144,7 @@ mod tests {
             "ftp://db/hunter2",
             "https://:hunter2@db",
             "redis://:hunter2@one,two",
+            "redis+sentinel://:hunter2@one:26379/main",
             "postgresql://ann:hunter2",
             "postgresql://ann:1/hunter2@db",
             "postgresql://ann:hunter2@/shop",

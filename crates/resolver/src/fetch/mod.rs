@@ -32,7 +32,7 @@ pub use self::entry::{EntryPath, FetchError};
 use self::optional::OptionalReads;
 pub use self::read_stores::{PREFIX as STORES_PREFIX, ReadStores};
 use self::reader::Reader;
-pub use self::rewrite::check_transformed;
+pub use self::rewrite::{check_transformed, has_misspelled_group};
 pub use self::skipped::{NewlySkipped, PREFIX as SKIPPED_PREFIX, Skipped};
 pub use self::unmatched::{PREFIX as UNMATCHED_PREFIX, Unmatched};
 pub use self::versions::SourceVersions;

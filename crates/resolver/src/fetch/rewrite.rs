@@ -76,7 +76,7 @@ fn regexp(meter: &Meter, source: &str, target: &str, map: SecretMap) -> Result<S
 
 /// Whether a group's number runs into the text after it, as in `$1_a`. That names a group that does not exist, and
 /// expands to nothing.
-fn has_misspelled_group(target: &str) -> bool {
+pub fn has_misspelled_group(target: &str) -> bool {
     target.split("$$").flat_map(|part| part.split('$').skip(1)).any(|reference| {
         let rest = reference.trim_start_matches(|c: char| c.is_ascii_digit());
         rest.len() < reference.len() && rest.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')

@@ -188,7 +188,7 @@ fn check_count(name: &str, function: &Function, call: &Call<'_, '_>) -> Fallible
         None if call.count() != fixed => ("", call.count()),
         _ => return Ok(()),
     };
-    Err(format!("wrong number of args for {name}: want {bound}{fixed} got {got}").into())
+    Err(Fault::ArgumentCount(format!("wrong number of args for {name}: want {bound}{fixed} got {got}")))
 }
 
 /// Converts a constant to the type of a numeric parameter, if that type can represent it.

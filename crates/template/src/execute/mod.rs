@@ -47,7 +47,8 @@ pub(crate) fn run<'a>(
         let name = quote(executor.frame.name);
         let node = executor.source(executor.at);
         let message = format!("executing {name} at <{node}>: {fault}");
-        Error::new(context, Phase::Execute, executor.at.reported as usize, message)
+        let phase = if matches!(fault, Fault::ArgumentCount(_)) { Phase::Arguments } else { Phase::Execute };
+        Error::new(context, phase, executor.at.reported as usize, message)
     })
 }
 

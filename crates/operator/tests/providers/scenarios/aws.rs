@@ -30,6 +30,7 @@ pub(crate) fn scenario() -> Scenario {
         "role": role, "externalID": "external", "sessionTags": [{"key": "a", "value": "b"}], "transitiveTagKeys": ["a"],
     }}));
     operations(&mut scenario, "parameter", "1");
+    scenario.differs(r"secret path-(secret|parameter) ", "a number keeps its text; upstream prints it again");
 
     scenario.differs("^coffer: request secretsmanager.TagResource", "a deletion records that it is a push's");
     scenario.differs(

@@ -14,6 +14,7 @@ pub(crate) fn scenario() -> Scenario {
 
     logins(&mut scenario, &bundle);
     reads(&mut scenario);
+    scenario.differs(r"secret path ", "a number keeps its text; upstream prints it again");
 
     scenario.push("key", "password", json!({"remoteKey": "pushed"}))["data"][0]["metadata"] = json!({
         "apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata",
@@ -63,7 +64,7 @@ fn reads(scenario: &mut Scenario) {
     for (name, key, property) in [
         ("path", "secret/json", "a.b"),
         ("dotted", "json", "tls.crt"),
-        ("der", "cert/site", "ignored"),
+        ("der", "cert/site", ""),
         ("jwk", "key/signing", ""),
         ("missing", "missing", ""),
         ("fails-property", "json", "x"),

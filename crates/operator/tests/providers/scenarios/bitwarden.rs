@@ -21,7 +21,7 @@ pub(crate) fn scenario() -> Scenario {
         scenario.get(if name == "wrong" { "fails-login" } else { "by-name" }, json!({"key": "token"}));
     }
 
-    scenario.get("by-id", json!({"key": Bitwarden::default().set("foreign", ""), "property": "ignored"}));
+    scenario.get("by-id", json!({"key": Bitwarden::default().set("foreign", "")}));
     for key in ["missing", "foreign", "twin"] {
         scenario.get(&format!("fails-{key}"), json!({"key": key}));
     }
@@ -29,6 +29,7 @@ pub(crate) fn scenario() -> Scenario {
         scenario.extract(&name, json!({"key": name}));
     }
     scenario.find("all", json!({"name": {"regexp": "."}}));
+    scenario.differs(r"secret document-[012] ", "scalars keep their text, null is empty and a list is JSON");
 
     scenario.push("noted", "password", json!({"remoteKey": "noted"}))["data"][0]["metadata"] =
         json!({"note": "hello"});

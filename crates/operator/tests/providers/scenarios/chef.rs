@@ -24,6 +24,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("fails-bag", json!({"key": "app"}));
     scenario.extract("bag", json!({"key": "app"}));
     scenario.extract("fails-item", json!({"key": "app/db"}));
+    scenario.differs(r"secret (item|bag) .*ratio", "a number keeps its text; upstream prints it again");
     vec![scenario]
 }
 

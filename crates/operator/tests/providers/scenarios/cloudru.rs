@@ -33,6 +33,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("fails-text", json!({"key": "db/password"}));
     scenario.find("by-name", json!({"name": {"regexp": "pass"}}));
     scenario.find("by-label", json!({"tags": {"folder": "web"}}));
+    scenario
+        .differs(r"secret object (text|none)=", "upstream keeps the escapes of a string, and the word null");
 
     scenario.differs(
         r"secret number value=",

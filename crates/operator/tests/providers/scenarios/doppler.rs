@@ -19,7 +19,7 @@ pub(crate) fn scenario() -> Scenario {
     }
 
     scenario.store("cluster", json!({"doppler": {"auth": auth, "project": "shop", "config": "prd"}}));
-    scenario.get("one", json!({"key": "DB_PASSWORD", "property": "ignored", "version": "ignored"}));
+    scenario.get("one", json!({"key": "DB_PASSWORD"}));
     scenario.get("fails-missing", json!({"key": "MISSING"}));
     scenario.extract("object", json!({"key": "SETTINGS"}));
     scenario.extract("fails-text", json!({"key": "DB_USER"}));

@@ -47,6 +47,11 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         scenario.get(name, json!({"key": key}));
     }
     scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
+    scenario.differs(r"secret all-(password|public|private) ", "upstream ignores the property of an extract");
+    scenario.differs(
+        r"secret (all-service|login-metadata) ",
+        "lists and objects are JSON; upstream prints them as Go does",
+    );
     vec![scenario]
 }
 

@@ -28,6 +28,7 @@ pub(crate) fn fake() -> Scenario {
     scenario.extract("fails-text", json!({"key": "/db/password", "version": "v1"}));
     scenario.find("by-name", json!({"name": {"regexp": "^/db"}}));
     scenario.find("fails-tags", json!({"tags": {"a": "b"}}));
+    scenario.differs(r"secret property-2 ", "a number keeps its text; upstream prints it again");
 
     scenario.push("new", "password", json!({"remoteKey": "new"}));
     scenario.push("fails-configured", "password", json!({"remoteKey": "object"}));

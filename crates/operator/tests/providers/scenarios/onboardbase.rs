@@ -26,6 +26,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.find("by-prefix", json!({"path": "DB_"}));
     scenario.find("by-name", json!({"name": {"regexp": "Y$"}}));
     scenario.find("fails-tags", json!({"tags": {"a": "b"}}));
+    scenario.differs(r"secret (text|none) ", "upstream returns the JSON text of a property, with its quotes");
     vec![scenario]
 }
 

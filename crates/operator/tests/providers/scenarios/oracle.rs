@@ -35,7 +35,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("strings", json!({"key": "json", "property": "a"}));
     scenario.extract("fails-nested", json!({"key": "json"}));
     scenario.find("by-name", json!({"name": {"regexp": "^(text|json|deleted)$"}}));
-    scenario.find("by-tag", json!({"tags": {"env": "prod", "team": "none"}}));
+    scenario.find("by-tag", json!({"tags": {"env": "prod"}}));
 
     scenario.push("key", "password", json!({"remoteKey": "pushed"}));
     scenario.push("whole", "", json!({"remoteKey": "whole"}));

@@ -11,7 +11,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let token = scenario.credential("token", Previder::TOKEN);
     scenario.store("previder", json!({"previder": {"auth": {"secretRef": {"accessToken": token}}}}));
 
-    scenario.get("one", json!({"key": "db", "property": "ignored"}));
+    scenario.get("one", json!({"key": "db"}));
     scenario.extract("under-its-key", json!({"key": "db"}));
     scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
 

@@ -17,7 +17,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             "organization": "acme", "project": "shop", "environment": "prod",
         });
         scenario.store(store, json!({"pulumi": spec}));
-        scenario.get(read, json!({"key": "db.password", "property": "ignored"}));
+        scenario.get(read, json!({"key": "db.password"}));
     }
 
     scenario.get("number", json!({"key": "db.port"}));

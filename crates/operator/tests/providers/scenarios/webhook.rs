@@ -53,6 +53,7 @@ pub(crate) fn scenario() -> Scenario {
         r"^coffer: request GET \S*/bearer/(single|whole)",
         "Coffer checks for a foreign value before its first push",
     );
+    scenario.differs("secret path-1[0-3] ", "upstream rounds a number to an integer");
     scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
     scenario
 }

@@ -1,7 +1,7 @@
 //! Access keys, their sources and Signature Version 4.
 
 use coffer_types::SecretBytes;
-use reqsign_aws_v4::{Credential, ECSCredentialProvider, RequestSigner};
+use reqsign_aws_v4::{Credential, ECSCredentialProvider, PayloadChecksumMode, PayloadHash, RequestSigner};
 use reqsign_core::SignRequest as _;
 
 use super::instance::Instance;
@@ -84,8 +84,15 @@ impl AccessKey {
         let library = reqsign::signing_context();
         let signing = async {
             let hash = reqsign_core::hash::hex_sha256(library.crypto_provider()?, &body)?;
-            parts.headers.insert("x-amz-content-sha256", hash.parse()?);
+            parts.extensions.insert(PayloadHash::new(hash)?);
+            // Third parties pass requests on to STS, and Google rejects one that has the header with that hash.
+            let is_sts = service.name == Service::STS.name;
             RequestSigner::new(service.name, region)
+                .with_payload_checksum_mode(if is_sts {
+                    PayloadChecksumMode::NoHeader
+                } else {
+                    PayloadChecksumMode::XAmzSha256
+                })
                 .sign_request(&library, &mut parts, Some(&credential), None)
                 .await
         };

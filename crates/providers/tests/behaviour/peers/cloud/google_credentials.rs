@@ -122,6 +122,7 @@ async fn an_aws_key_is_exchanged_as_a_signed_request() {
     ] {
         assert!(project.aws_subject().contains(part), "{part}");
     }
+    assert!(!project.aws_subject().to_lowercase().contains("x-amz-content-sha256"));
     project
         .world
         .environment

@@ -50,7 +50,7 @@ pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     })?;
     Ok(match scan::kind(&found) {
         _ if found.is_empty() => None,
-        scan::Kind::Number => Some(found),
+        scan::Kind::Number if found.parse::<f64>().is_ok() => Some(found),
         _ => Some(scan::display(&found).into_owned()),
     })
 }

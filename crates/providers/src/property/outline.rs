@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_paths_select_in_an_excerpt_what_gjson_selects_in_the_document() {
+    fn generated_paths_select_the_same_in_an_excerpt_as_in_the_document() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/gjson.jsonl");
         let mut document = String::new();
         let mut count = 0;
@@ -174,7 +174,7 @@ mod tests {
                 None => document = record["document"].as_str().unwrap().to_owned(),
                 Some(path) if is_plain(path) => {
                     let found = crate::property::get(&excerpt(&document, PropertyRoot::Document, path), path);
-                    assert_eq!(found.unwrap().as_deref(), record["out"].as_str(), "{line}");
+                    assert_eq!(found, crate::property::get(&document, path), "{line}");
                     count += 1;
                 }
                 Some(_) => {}

@@ -20,9 +20,9 @@ impl Suite<'_> {
         let reference = RemoteRef { property: "missing".to_owned(), ..self.subject.reference("object") };
         let selected =
             clients.reader.get_secret(&reference).await.map_err(ProviderError::for_optional_read).map(drop);
-        // Some stores ignore the property.
         assert!(
-            matches!(selected, Ok(()) | Err(ProviderError { kind: FailureKind::NotFound, .. }))
+            matches!(selected, Err(ProviderError { kind: FailureKind::NotFound, .. }))
+                || self.selectors().check_value(&reference).is_err()
                 || FIXED_PROPERTIES.contains(&key),
             "{selected:?}"
         );

@@ -115,8 +115,10 @@ async fn a_service_account_replaces_the_operators_cloud_identity() {
     let sts = MockServer::http(|request: &Request| {
         let (id, secret) = AWS_KEY;
         let key = format!(
-            "<Credentials><AccessKeyId>{id}</AccessKeyId><SecretAccessKey>{secret}</SecretAccessKey>\
-<SessionToken></SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration></Credentials>"
+            "<Response><AssumeRoleWithWebIdentityResult><Credentials>\
+<AccessKeyId>{id}</AccessKeyId><SecretAccessKey>{secret}</SecretAccessKey>\
+<SessionToken></SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>\
+</Credentials></AssumeRoleWithWebIdentityResult></Response>"
         );
         (request.form("WebIdentityToken")? == "token-of-shop").then(|| Response::new(200, key))
     });
@@ -212,15 +214,15 @@ async fn reads_every_item_type_and_old_versions() {
         ("rotated", "ROTATED_SECRET", json!({"value": {"password": "p"}}), r#"{"password":"p"}"#),
         ("tls", "CERTIFICATE", json!({"certificate_pem": "pem"}), r#"{"certificate_pem":"pem"}"#),
     ] {
-        api.server.mock().set(name, kind, response).tags = vec![name.into()];
+        api.server.mock().set(name, kind, response).tags = vec![name.into(), "all".into()];
         assert_eq!(read(&clients, name, "").await.unwrap(), expected);
     }
     let mut old = remote_ref("static", "");
     old.remote.version = "1".to_owned();
     assert_eq!(text(&clients.reader.get_secret(&old).await.unwrap()), "first");
-    let find = Find { tags: strings(&[("a", "static"), ("b", "payload")]), ..Find::default() };
+    let find = Find { tags: strings(&[("a", "static"), ("b", "all")]), ..Find::default() };
     let found = clients.reader.get_all_secrets(&find).await.unwrap();
-    assert_eq!(shown(&found), json!({"/static": "second", "/payload": "text"}));
+    assert_eq!(shown(&found), json!({"/static": "second"}));
     assert!(matches!(
         push(&clients, &push_ref("dynamic", "a"), b"v").await,
         Err(ProviderError { kind: FailureKind::Config, .. })

@@ -59,16 +59,16 @@ async fn passes_the_suite() {
 }
 
 #[tokio::test]
-async fn properties_are_json_text() {
+async fn a_selected_string_has_no_quotes() {
     let api = Api::default();
     api.seed("db", br#"{"a.b": "x", "pool": {"user": "ada"}}"#);
     let mut spec = api.spec();
     spec["auth"]["username"] = json!({"secretRef": api.world.secret("keystone", "user", "ada")});
     spec["authURL"] = json!(api.server.url());
     let clients = api.world.open("barbican", &spec).await.unwrap();
-    assert_eq!(read(&clients, "id-db", "a.b").await.unwrap(), r#""x""#);
+    assert_eq!(read(&clients, "id-db", "a.b").await.unwrap(), "x");
     let pool = clients.reader.get_secret_map(&remote_ref("id-db", "pool")).await.unwrap();
-    assert_eq!(shown(&pool), json!({"user": r#""ada""#}));
+    assert_eq!(shown(&pool), json!({"user": "ada"}));
 }
 
 #[tokio::test]

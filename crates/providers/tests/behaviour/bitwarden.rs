@@ -61,7 +61,7 @@ async fn names_resolve_in_the_project_and_ids_anywhere() {
     let (Sidecar { server, .. }, clients) = start().await;
     server.mock().set("db", "ours");
     let other = server.mock().add("other", "db", "theirs");
-    assert_eq!(read(&clients, "db", "ignored").await.unwrap(), "ours");
+    assert_eq!(read(&clients, "db", "").await.unwrap(), "ours");
     assert_eq!(read(&clients, &other, "").await.unwrap(), "theirs");
     server.mock().add(Bitwarden::PROJECT, "db", "twin");
     assert!(read(&clients, "db", "").await.unwrap_err().to_string().starts_with("more than one secret"));

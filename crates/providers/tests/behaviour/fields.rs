@@ -8,7 +8,7 @@ use crate::subject::Feature;
 use crate::world::{strings, text};
 
 /// The value whose reference gets the fields.
-const OBJECT: &str = r#"{"user":"ada","password":"canary-member"}"#;
+const OBJECT: &str = r#"{"user":"ada","member":"canary-member"}"#;
 
 /// The name of a member, its JSON, and the value that has to arrive.
 const MEMBERS: [(&str, &str, &str); 4] = [
@@ -66,9 +66,13 @@ impl Suite<'_> {
             assert!(reader.get_secret(&latest).await == Ok(value), "the latest version is the current value");
         }
         if plain.property.is_empty() {
-            let member = RemoteRef { property: "password".to_owned(), ..plain };
+            let member = RemoteRef { property: "member".to_owned(), ..plain };
             match self.selectors().check_value(&member) {
-                Ok(()) => assert_eq!(text(&reader.get_secret(&member).await.unwrap()), "canary-member"),
+                Ok(()) => match reader.get_secret(&member).await {
+                    Ok(read) => assert_eq!(text(&read), "canary-member"),
+                    // A store's own rules may name a field of its record rather than a member of the value.
+                    Err(error) => assert_eq!(self.selectors().property, PropertySupport::Applied, "{error}"),
+                },
                 Err(unsupported) => {
                     assert_eq!(reader.get_secret(&member).await.err(), Some(unsupported.into()))
                 }
@@ -125,7 +129,7 @@ impl Suite<'_> {
         }
     }
 
-    fn selectors(&self) -> Selectors {
+    pub(super) fn selectors(&self) -> Selectors {
         registry::store(self.subject.key()).unwrap().selectors_of(&self.subject.spec()).unwrap()
     }
 }

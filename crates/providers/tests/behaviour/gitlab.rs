@@ -89,7 +89,7 @@ async fn find_rejects_criteria_that_gitlab_lacks() {
     let named = Find { name: Some(".".to_owned()), ..Find::default() };
     for (find, message) in [
         (Find::default(), "mandatory"),
-        (Find { path: Some("/".to_owned()), ..named.clone() }, "not implemented"),
+        (Find { path: Some("/".to_owned()), ..named.clone() }, "cannot apply path"),
         (Find { tags: strings(&[("team", "a")]), ..named.clone() }, "only supports"),
         (Find { tags: strings(&[("environment_scope", "staging")]), ..named.clone() }, "constrained"),
     ] {

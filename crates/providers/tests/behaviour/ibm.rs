@@ -107,19 +107,20 @@ async fn each_type_yields_its_own_values() {
     let instance = instance();
     let clients = instance.world.open("ibm", &instance.spec()).await.unwrap();
     let login = json!({"username": "ada", "password": "p"});
-    let imported = json!({"certificate": "c", "intermediate": "", "private_key": ""});
+
     for (kind, attributes, property, value, map) in [
-        ("arbitrary", json!({"payload": "x"}), "ignored", "x", json!({"arbitrary": "x"})),
-        ("username_password", login.clone(), "password", "p", login),
+        ("arbitrary", json!({"payload": "x"}), "", "x", json!({"arbitrary": "x"})),
+        ("arbitrary", json!({"payload": r#"{"a":{"b":1.50}}"#}), "a", r#"{"b":1.50}"#, json!({"b": "1.50"})),
+        ("username_password", login, "password", "p", json!({"password": "p"})),
         ("iam_credentials", json!({"api_key": "k"}), "", "k", json!({"apikey": "k"})),
         (
             "service_credentials",
             json!({"credentials": {"a": [1]}}),
             "",
             r#"{"a":[1]}"#,
-            json!({"credentials": "map[a:[1]]"}),
+            json!({"credentials": r#"{"a":[1]}"#}),
         ),
-        ("imported_cert", json!({"certificate": "c"}), "private_key", "", imported),
+        ("imported_cert", json!({"certificate": "c"}), "private_key", "", json!({"private_key": ""})),
         (
             "kv",
             json!({"data": {"a.b": {"c": 1.5}, "a": {"b": 2}}}),
@@ -139,6 +140,13 @@ async fn each_type_yields_its_own_values() {
         let key = format!("{kind}/{}", Ibm::id(kind));
         assert_eq!(read(&clients, &key, property).await.unwrap(), value, "{kind}");
         assert_eq!(shown(&clients.reader.get_secret_map(&remote_ref(&key, property)).await.unwrap()), map);
+    }
+    for (kind, map) in [
+        ("username_password", json!({"username": "ada", "password": "p"})),
+        ("imported_cert", json!({"certificate": "c", "intermediate": "", "private_key": ""})),
+    ] {
+        let whole = remote_ref(&format!("{kind}/{}", Ibm::id(kind)), "");
+        assert_eq!(shown(&clients.reader.get_secret_map(&whole).await.unwrap()), map);
     }
     for (key, property, message) in [
         ("name", "", "group name is missing"),

@@ -198,15 +198,21 @@ async fn logs_in_with_plain_and_encrypted_oci_keys() {
 async fn keys_and_searches_address_folders_and_imports() {
     let mut api = Api::new();
     api.server.mock().imported = strings(&[("A", "shadowed"), ("B", "imported")]);
-    for path in ["/A", "/db/C", "/db/old/C"] {
+    for path in ["/A", "/db/C", "/db/old/D", "/db-other/E"] {
         api.set(path, path);
     }
     let reader = api.open().await.unwrap().reader;
     let all = reader.get_all_secrets(&Find::default()).await.unwrap();
-    assert_eq!(shown(&all), json!({"A": "/A", "B": "imported", "C": "/db/old/C"}));
+    assert_eq!(
+        shown(&all),
+        json!({"A": "/A", "B": "imported", "C": "/db/C", "D": "/db/old/D", "E": "/db-other/E"})
+    );
     let below =
         reader.get_all_secrets(&Find { path: Some("/db".to_owned()), ..Find::default() }).await.unwrap();
-    assert_eq!(shown(&below), json!({"C": "/db/old/C"}));
+    assert_eq!(shown(&below), json!({"C": "/db/C", "D": "/db/old/D"}));
+    api.set("/db/old/C", "/db/old/C");
+    let clash = reader.get_all_secrets(&Find::default()).await.unwrap_err();
+    assert!(clash.message.contains(r#"different values with the name "C""#), "{clash}");
     api.spec["secretsScope"]["secretsPath"] = "/db".into();
     let clients = api.open().await.unwrap();
     for (key, value) in [("C", "/db/C"), ("old/C", "/db/old/C"), ("/A", "/A"), ("../B", "imported")] {

@@ -79,7 +79,7 @@ async fn reads_whole_secrets_and_versions() {
     let clients = cloud.world.open(cloud.key(), &cloud.spec()).await.unwrap();
     assert_eq!(read(&clients, "id", "").await.unwrap(), r#"{"binary":"/w==","entry":"new"}"#);
     assert_eq!(read(&clients, "id", "other").await, Err(ProviderError::not_found()));
-    let mut old = remote_ref("id", "entry");
+    let mut old = remote_ref("id", "");
     old.remote.version = "v1".to_owned();
     assert_eq!(
         shown(&clients.reader.get_secret_map(&old).await.unwrap()),

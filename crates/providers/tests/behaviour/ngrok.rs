@@ -138,7 +138,15 @@ async fn reads_fail_without_a_request() {
         "not implemented - the ngrok provider only supports write operations".to_owned(),
     );
     assert_eq!(read(&clients, "db", "").await.unwrap_err(), error);
-    assert_eq!(clients.reader.get_all_secrets(&Find::default()).await.unwrap_err(), error);
+    assert!(
+        clients
+            .reader
+            .get_all_secrets(&Find::default())
+            .await
+            .unwrap_err()
+            .message
+            .contains("cannot apply find")
+    );
     assert!(api.server.requests().is_empty());
 }
 

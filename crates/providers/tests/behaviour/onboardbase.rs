@@ -54,11 +54,11 @@ async fn passes_the_suite() {
 }
 
 #[tokio::test]
-async fn a_property_is_json_text() {
+async fn a_property_is_exact() {
     let api = Api::default();
     api.seed("DB", br#"{"user": "ada", "pool": {"size": 1.50}}"#);
     let clients = api.world.open("onboardbase", &api.spec()).await.unwrap();
-    assert_eq!(read(&clients, "DB", "user").await.unwrap(), r#""ada""#);
+    assert_eq!(read(&clients, "DB", "user").await.unwrap(), "ada");
     assert_eq!(read(&clients, "DB", "pool.size").await.unwrap(), "1.50");
     assert!(matches!(
         read(&clients, "DB", "absent").await,

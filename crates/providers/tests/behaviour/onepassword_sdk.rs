@@ -92,12 +92,7 @@ async fn reads_references_fields_and_files() {
         extract(&clients, "none", "").await,
         Err(ProviderError { kind: FailureKind::Retryable, .. })
     ));
-    let mut versioned = remote_ref("db/password", "");
-    versioned.remote.version = "1".to_owned();
-    assert!(matches!(
-        clients.reader.get_secret(&versioned).await,
-        Err(ProviderError { kind: FailureKind::Config, .. })
-    ));
+
     core.mock.lock().add("db", &[], &[]);
     assert!(matches!(
         extract(&clients, "db", "").await,

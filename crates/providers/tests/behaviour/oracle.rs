@@ -144,7 +144,7 @@ async fn validation_tells_a_wrong_key_from_a_missing_permission() {
 }
 
 #[tokio::test]
-async fn versions_are_stages_and_any_tag_matches() {
+async fn versions_are_stages_and_every_tag_has_to_match() {
     let vault = as_user();
     let clients = vault.world.open("oracle", &vault.spec).await.unwrap();
     for value in ["old", "new", "new"] {
@@ -163,6 +163,10 @@ async fn versions_are_stages_and_any_tag_matches() {
         let secret = mock.put(name, b"x");
         (secret.tags, secret.deleted) = (strings(&[("env", tag)]), name == "deleted");
     }
-    let find = Find { tags: strings(&[("env", "prod"), ("team", "none")]), ..Find::default() };
-    assert_eq!(shown(&clients.reader.get_all_secrets(&find).await.unwrap()), json!({"a": "x"}));
+    for (tags, expected) in
+        [(&[("env", "prod")][..], json!({"a": "x"})), (&[("env", "prod"), ("team", "none")], json!({}))]
+    {
+        let find = Find { tags: strings(tags), ..Find::default() };
+        assert_eq!(shown(&clients.reader.get_all_secrets(&find).await.unwrap()), expected);
+    }
 }

@@ -53,7 +53,7 @@ async fn extract_returns_the_value_under_its_key() {
     api.seed("db", br#"{"a":1}"#);
     let reader = api.world.open("previder", &api.spec()).await.unwrap().reader;
     assert_eq!(
-        shown(&reader.get_secret_map(&remote_ref("db", "a")).await.unwrap()),
+        shown(&reader.get_secret_map(&remote_ref("db", "")).await.unwrap()),
         json!({"db": r#"{"a":1}"#})
     );
 }

@@ -95,7 +95,7 @@ async fn a_rejected_key_is_never_shown() {
 }
 
 #[tokio::test]
-async fn properties_are_top_level_names_and_extract_keeps_quotes() {
+async fn properties_are_top_level_names() {
     let account = with_key(&Volcengine::KEY);
     account.seed("db", br#"{"a.b": "text", "a": {"c": 1}}"#);
     let clients = account.world.open("volcengine", &account.spec).await.unwrap();
@@ -108,7 +108,7 @@ async fn properties_are_top_level_names_and_extract_keeps_quotes() {
     let mut reference = remote_ref("db", "");
     reference.remote.version = "v1".to_owned();
     let map = clients.reader.get_secret_map(&reference).await.unwrap();
-    assert_eq!(shown(&map), json!({"a.b": "\"text\"", "a": r#"{"c": 1}"#}));
+    assert_eq!(shown(&map), json!({"a.b": "text", "a": r#"{"c": 1}"#}));
 }
 
 #[tokio::test]

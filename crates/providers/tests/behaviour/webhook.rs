@@ -183,7 +183,7 @@ async fn the_generator_returns_the_selected_object_and_is_never_executed_twice()
     service.seed("lease", br#"{"data": {"user": "ada", "ttl": 1.50}}"#);
     service.world.network.inject(0..1, Ok(Response::new(503, "")));
     assert!(generate().await.is_err());
-    assert_eq!(shown(&generate().await.unwrap().data), json!({"user": "ada", "ttl": "1.5"}));
+    assert_eq!(shown(&generate().await.unwrap().data), json!({"user": "ada", "ttl": "1.50"}));
 }
 
 #[tokio::test]

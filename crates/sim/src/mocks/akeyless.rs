@@ -102,7 +102,10 @@ impl Akeyless {
         };
         let version = match body["version"].as_u64().unwrap_or(0) {
             0 => item.versions.last()?,
-            number => item.versions.get(usize::try_from(number).ok()? - 1)?,
+            number => match item.versions.get(usize::try_from(number).ok()? - 1) {
+                Some(version) => version,
+                None => return Some(error(400, "the item has no such version")),
+            },
         };
         let output = match (command, item.kind) {
             ("describe-item", kind) => json!({"item_name": name, "item_type": kind, "item_tags": item.tags}),

@@ -64,7 +64,11 @@ impl CloudRu {
         let found = match request.path.as_str() {
             "/sbercloud.secretmanager.v1.SecretManagerService/AccessSecretVersion" => {
                 let Strings { first: id, second: version } = request.grpc()?;
-                let number = if version == "latest" { None } else { Some(version.parse().ok()?) };
+                let number = match version.parse() {
+                    Ok(number) => Some(number),
+                    Err(_) if version == "latest" => None,
+                    Err(_) => return Some(Response::grpc_error(3, "invalid version")),
+                };
                 let path = self.secrets.keys().find(|path| Self::id(path) == id);
                 path.and_then(|path| self.version(path, number))
                     .map(|data| Payload { v1: Some(data), v2: None })

@@ -107,7 +107,10 @@ impl Scaleway {
         let index = match wanted {
             "latest" => versions.len().checked_sub(1),
             "latest_enabled" => versions.iter().rposition(|(_, enabled)| *enabled),
-            number => number.parse::<usize>().ok()?.checked_sub(1).filter(|index| *index < versions.len()),
+            number => match number.parse::<usize>() {
+                Ok(number) => number.checked_sub(1).filter(|index| *index < versions.len()),
+                Err(_) => return Some(error(400, "invalid_arguments")),
+            },
         };
         let Some(index) = index else { return Some(error(404, "not_found")) };
         let (value, enabled) = &mut versions[index];

@@ -97,7 +97,8 @@ impl<'a> Printer<'_, 'a> {
             }
             Value::Int(number, _) => spec.integer(self.out, number),
             Value::Float(_, Some(text)) if spec.verb == 'v' && spec.precision.is_none() => {
-                spec.string_as('s', self.out, text.as_bytes())
+                spec.pad(self.out, text.as_bytes());
+                Some(())
             }
             Value::Float(number, _) => spec.float(self.out, number),
             Value::List(_) | Value::Map(_) | Value::Certificate(_) => {

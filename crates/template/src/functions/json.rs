@@ -65,7 +65,7 @@ fn import<'a>(context: &'a Context<'a>, tree: Tree, depth: usize) -> Outcome<'a>
         Tree::Bool(flag) => Ok(Value::Bool(flag)),
         Tree::Int(number) => Ok(Value::from_float(number as f64)),
         Tree::Float(number) => Ok(Value::from_float(number)),
-        Tree::String(text) if let Some(number) = numbers::unmarked(&text) => {
+        Tree::String(ref text) if let Some(number) = numbers::unmarked(text) => {
             let text = str::from_utf8(context.keep(number.into())?).ok();
             Ok(Value::Float(number.parse().unwrap_or_default(), text))
         }

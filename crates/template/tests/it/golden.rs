@@ -1,4 +1,6 @@
 //! Results recorded by `peers/go/templates`. `cargo xtask conformance templates` records them again.
+//!
+//! Where Go alters a value, or delivers the text of an error as one, `differences.jsonl` has Coffer's result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -21,7 +23,14 @@ pub(crate) fn records(name: &str) -> Vec<Value> {
 
 /// `differs` returns our result if it is not the recorded one.
 fn compare(name: &str, at_least: usize, differs: impl Fn(&str, &Value) -> Option<String>) {
-    let records = records(name);
+    let mut records = records(name);
+    for line in include_str!("differences.jsonl").lines() {
+        let ours: Value = serde_json::from_str(line).unwrap();
+        records
+            .iter_mut()
+            .filter(|record| record["in"] == ours["in"])
+            .for_each(|record| record.clone_from(&ours));
+    }
     assert!(at_least <= records.len(), "{name} has only {} cases", records.len());
     let report = |record: &Value| {
         Some(format!("{record}\n  ours: {}", differs(record["in"].as_str().unwrap(), record)?))
@@ -29,6 +38,9 @@ fn compare(name: &str, at_least: usize, differs: impl Fn(&str, &Value) -> Option
     let wrong: Vec<_> = records.iter().filter_map(report).collect();
     assert!(wrong.is_empty(), "{} of {} differ:\n{}", wrong.len(), records.len(), wrong.join("\n"));
 }
+
+/// Many generated templates decode arbitrary text or print nil. Go goes on with a wrong value, and Coffer fails.
+const STRICTER: [&str; 2] = ["the value is not valid base", "there is no value to print"];
 
 /// Output must be equal. An error must be a parse error in both, or have the same line and column.
 fn compare_renders(name: &str, at_least: usize, engine: &Engine, data: Data<'_>) {
@@ -42,7 +54,9 @@ fn compare_renders(name: &str, at_least: usize, engine: &Engine, data: Data<'_>)
         }
         Err(error) => {
             let position = format!("template: t:{}:{}:", error.line(), error.column());
+            let is_stricter = name == "generated" && STRICTER.iter().any(|it| error.to_string().contains(it));
             let same = match record["runError"].as_str() {
+                _ if is_stricter => record["parseError"].is_null(),
                 Some(recorded) => !error.is_parse() && recorded.starts_with(&position),
                 None => error.is_parse() && record["parseError"].is_string(),
             };

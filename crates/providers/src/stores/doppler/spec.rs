@@ -79,8 +79,8 @@ impl Spec {
 
 /// Turns a host or a URL into a URL without a trailing slash.
 pub(super) fn with_scheme(host: &str) -> String {
-    let host = host.trim_end_matches('/');
-    if host.contains("://") { host.to_owned() } else { format!("https://{host}") }
+    let scheme = if host.contains("://") { "" } else { "https://" };
+    format!("{scheme}{}", host.trim_end_matches('/'))
 }
 
 pub(super) fn default_expiration() -> i64 {

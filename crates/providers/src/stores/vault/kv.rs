@@ -257,7 +257,7 @@ mod tests {
         }
         assert_eq!(missing("x").to_string(), "cannot find secret data for key: \"x\"");
         let map = map(secret(text)).unwrap();
-        assert_eq!(shown(&map["n"]), "9007199254740992", "upstream's floats");
+        assert_eq!(shown(&map["n"]), "9007199254740993");
     }
 
     #[test]

@@ -247,7 +247,8 @@ spec:
                                 type: object
                             type: object
                           serviceAccountRef:
-                            description: The workload identity for `azure_ad`.
+                            description: The ServiceAccount whose cloud identity `aws_iam`
+                              or `azure_ad` uses instead of the operator's.
                             properties:
                               audiences:
                                 description: Audiences of its token.
@@ -1884,6 +1885,9 @@ spec:
                         - yaml
                         - docker
                         type: string
+                      host:
+                        description: The HTTPS address of the API. Defaults to `https://api.doppler.com`.
+                        type: string
                       nameTransformer:
                         description: Changes the case and separators of the names
                           that `find` returns.
@@ -2681,7 +2685,8 @@ spec:
                             - jwt
                             type: object
                           kubernetesAuthCredentials:
-                            description: The operator's ServiceAccount token.
+                            description: A ServiceAccount's token, by default the
+                              operator's.
                             properties:
                               identityId:
                                 description: ID of the machine identity.
@@ -2704,6 +2709,30 @@ spec:
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
+                                type: object
+                              serviceAccountRef:
+                                description: The ServiceAccount whose token is sent
+                                  instead of the operator's.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
                                 type: object
                               serviceAccountTokenPath:
                                 description: The path of the operator's token file.
@@ -3112,7 +3141,8 @@ spec:
                             type: boolean
                           secretsPath:
                             default: /
-                            description: The folder of relative keys and of `find`.
+                            description: The folder of relative keys, and of a `find`
+                              without a path.
                             type: string
                         required:
                         - environmentSlug

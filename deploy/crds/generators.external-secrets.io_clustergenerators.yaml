@@ -1849,8 +1849,8 @@ spec:
                       seconds for which it stays valid under `timeLeft`.
                     properties:
                       algorithm:
-                        description: 'Has no effect: as in ESO, the hash is always
-                          SHA-1.'
+                        description: 'The hash: `SHA1`, `SHA256`, `SHA384` or `SHA512`,
+                          in any case. Defaults to `SHA1`.'
                         type: string
                       length:
                         description: The number of digits. Defaults to 6.
@@ -1922,6 +1922,10 @@ spec:
                         default: false
                         description: Use only lower-case letters.
                         type: boolean
+                      prefix:
+                        description: Text before each password. It is not encoded,
+                          and does not count towards `length`.
+                        type: string
                       secretKeys:
                         description: The keys to generate passwords for. Defaults
                           to `password`.
@@ -1929,6 +1933,10 @@ spec:
                           type: string
                         minItems: 1
                         type: array
+                      suffix:
+                        description: Text after each password. It is not encoded,
+                          and does not count towards `length`.
+                        type: string
                       symbolCharacters:
                         description: The characters to use as symbols. Defaults to
                           ASCII punctuation without `'` and `;`.

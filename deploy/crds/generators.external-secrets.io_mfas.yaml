@@ -34,7 +34,8 @@ spec:
               for which it stays valid under `timeLeft`.
             properties:
               algorithm:
-                description: 'Has no effect: as in ESO, the hash is always SHA-1.'
+                description: 'The hash: `SHA1`, `SHA256`, `SHA384` or `SHA512`, in
+                  any case. Defaults to `SHA1`.'
                 type: string
               length:
                 description: The number of digits. Defaults to 6.

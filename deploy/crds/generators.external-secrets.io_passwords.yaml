@@ -60,12 +60,20 @@ spec:
                 default: false
                 description: Use only lower-case letters.
                 type: boolean
+              prefix:
+                description: Text before each password. It is not encoded, and does
+                  not count towards `length`.
+                type: string
               secretKeys:
                 description: The keys to generate passwords for. Defaults to `password`.
                 items:
                   type: string
                 minItems: 1
                 type: array
+              suffix:
+                description: Text after each password. It is not encoded, and does
+                  not count towards `length`.
+                type: string
               symbolCharacters:
                 description: The characters to use as symbols. Defaults to ASCII punctuation
                   without `'` and `;`.

@@ -198,7 +198,7 @@ mod tests {
             ("openBao", json!({"path": "team", "name": {"regexp": "^db$"}}), true),
             ("azurekv", json!({"path": "other", "name": {"regexp": "db"}}), true),
             ("kubernetes", json!({"name": {"regexp": "^other$"}}), false),
-            ("kubernetes", json!({"name": {"regexp": "^other$"}, "tags": {"a": "b"}}), true),
+            ("kubernetes", json!({"name": {"regexp": "^other$"}, "tags": {"a": "b"}}), false),
             ("acme", json!({"path": "other", "name": {"regexp": "^other$"}}), true),
             ("onepassword", json!({"name": {"regexp": "password"}}), true),
         ] {

@@ -136,7 +136,8 @@ async fn a_service_account_replaces_the_operators_cloud_identity() {
         api.auth["serviceAccountRef"] = api.world.service_account("shop", annotations, "token-of-shop");
         let result = api.log_in().await;
         assert_eq!(result.is_ok(), is_accepted, "{kind}: {result:?}");
-        assert_eq!(api.server.requests().is_empty(), !is_accepted);
+        let has_proof = api.server.requests().iter().any(|it| it.request.summary().contains("cloud-id"));
+        assert_eq!(has_proof, is_accepted, "{kind}");
     }
     assert_eq!(sts.requests().len(), 1);
 }

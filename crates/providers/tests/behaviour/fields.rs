@@ -101,7 +101,8 @@ impl Suite<'_> {
                 delivered += 1;
             }
         }
-        let is_plain = self.subject.reference("member").property.is_empty();
+        // Without a property, Devolutions Server reads the field `password` of an entry.
+        let is_plain = self.subject.reference("member").property.is_empty() && self.subject.key() != "dvls";
         assert!(0 < delivered || !is_plain || self.selectors().property == PropertySupport::Rejected);
     }
 

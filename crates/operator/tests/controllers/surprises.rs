@@ -173,7 +173,7 @@ async fn a_key_that_a_filter_does_not_select_is_planned_and_copied_before_it_goe
     is_exact.store(true, Ordering::Relaxed);
     assert_eq!(
         planned(&world).await,
-        "would change [db-prod]: the earlier key db-prod would be kept in es.replaced"
+        "would change [db-prod]: the earlier db-prod would be kept in es.replaced"
     );
     let _operator = world.start("operator", |config| config.providers = coffer_providers::all()).await;
     world.pass(seconds(25)).await;

@@ -124,9 +124,10 @@ fn an_immutable_secret_is_checked_in_every_tenth_pass() {
         let world = World::new();
         let put = |uid: &str, encoded: &str| {
             let metadata = json!({"namespace": "ns", "name": "db", "uid": uid});
-            world
-                .api
-                .put_verbatim("secrets", json!({"metadata": metadata, "immutable": true, "data": {"k": encoded}}));
+            world.api.put_verbatim(
+                "secrets",
+                json!({"metadata": metadata, "immutable": true, "data": {"k": encoded}}),
+            );
         };
         put("first", "b25l");
         world.secret("mutable", &[("k", "one")]);

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | an etcd key, followed by an unencrypted object | every resource that should be encrypted |
 //! | the type at the beginning of the value | a Secret in protobuf |
-//! | the field `type` at the end of the value, if it is `Opaque` or `DOMAIN/NAME` | a Secret in protobuf or JSON |
+//! | the field `type` at the end of the value, if it is one of [`SECRET_TYPES`] | a Secret in protobuf or JSON |
 //!
 //! That is enough for etcd: bbolt allocates from the start of a run of free pages, so whatever is left of a value
 //! includes its end. SQLite and redb can keep the middle of a long value alone. [`super::samples`] finds that in
@@ -37,8 +37,20 @@ const JSON_END: &[u8] = b"\"}\n";
 const OBJECT_STARTS: [&[u8]; 5] =
     [b"k8s\0", b"{\"kind\":\"", b"{\"apiVersion\":\"", b"apiVersion: ", b"\xd9\xd9\xf7"];
 
-/// The longest type of a Secret that is recognised, whose length takes one byte in protobuf.
-const MAX_TYPE: usize = 127;
+/// The types of Kubernetes and Helm. Other kinds can end with any other text, such as a CSINode with a topology key.
+const SECRET_TYPES: [&str; 9] = [
+    "Opaque",
+    "bootstrap.kubernetes.io/token",
+    "helm.sh/release.v1",
+    "kubernetes.io/basic-auth",
+    "kubernetes.io/dockercfg",
+    "kubernetes.io/dockerconfigjson",
+    "kubernetes.io/service-account-token",
+    "kubernetes.io/ssh-auth",
+    "kubernetes.io/tls",
+];
+/// More than the length of each of those types.
+const MAX_TYPE: usize = 40;
 /// The most bytes between a key and its value, where etcd and kine store up to five numbers.
 const MAX_GAP: usize = 40;
 /// How far the name of a Secret can be from the start of its value.
@@ -163,8 +175,7 @@ fn ends_with_protobuf_type(message: &[u8]) -> bool {
         _ => message,
     };
     let last = &message[message.len().saturating_sub(MAX_TYPE + 2)..];
-    // A type of 26 bytes has the tag as its length, so there can be two candidates.
-    memchr::memrchr_iter(TYPE_TAG, last).take(2).any(|tag| match &last[tag + 1..] {
+    memchr::memrchr(TYPE_TAG, last).is_some_and(|tag| match &last[tag + 1..] {
         [length, name @ ..] => usize::from(*length) == name.len() && is_secret_type(name),
         [] => false,
     })
@@ -180,13 +191,8 @@ fn starts_with_json_type(rest: &[u8]) -> bool {
     ends_value && is_secret_type(name)
 }
 
-/// Whether `name` follows the convention for types of Secrets. Other kinds can end with any plain word.
 fn is_secret_type(name: &[u8]) -> bool {
-    let is_qualified = || {
-        let domain = name.iter().position(|byte| *byte == b'/').map(|slash| &name[..slash]);
-        domain.is_some_and(|domain| domain.contains(&b'.')) && name.iter().all(u8::is_ascii_graphic)
-    };
-    name == b"Opaque" || is_qualified()
+    SECRET_TYPES.iter().any(|known| known.as_bytes() == name)
 }
 
 #[cfg(test)]
@@ -214,7 +220,7 @@ mod tests {
             b"/registry/secrets/a/bapiVersion: v1\n",
             b"value\x1a\x06Opaque\x1a\x00\x22\x00",
             b"value\x1a\x12helm.sh/release.v1\x28\x01\x1a\x00\x22\x00",
-            b"value\x1a\x1aexample.com/of-26-letters-\x1a\x00\x22\x00",
+            b"value\x1a\x23kubernetes.io/service-account-token\x1a\x00\x22\x00",
             b"dmFsdWU=\"},\"type\":\"kubernetes.io/tls\"}\n",
         ] {
             check(content, true);
@@ -230,6 +236,7 @@ mod tests {
             b"[\"/registry/secrets/a/b\"],\"of\":{\"kind\":\"Pod\"",
             b"\x12\x04Role\x1a\x05admin\x1a\x00\x22\x00",
             b"\x12\x00\x1a\x08pods/log\x1a\x00\x22\x00",
+            b"\x12\x04node\x1a\x1dtopology.ebs.csi.aws.com/zone\x1a\x00\x22\x00",
             b"manifest\"},\"type\":\"Opaque\"}\n\x1a\x00\x22\x00",
             b"/registry/secrets/kube-system/coffer-encryption-probe-x\
               k8s\0\x0a\x0c\x0a\x02v1\x12\x06Secret\x12\x7f\x0a\x7f\x0a\x19coffer-encryption-probe-x",

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::path::Path;
 
 use coffer_keys::Health;
 use coffer_keys::audit::{Copies, Engine, Problem, Report};
-use coffer_types::terminal::{Paint, columns, escaped};
+use coffer_types::terminal::{Paint, columns, escaped, quote};
 use indicatif::HumanBytes;
 
 use crate::flags::storage::StoreFlags;
@@ -34,7 +35,7 @@ pub(crate) fn render(
         }
         _ => format!("When every server encrypts them with the key that you want: {command}"),
     });
-    out.push_str(&verdict(report, configuration, advice, paint));
+    out.push_str(&verdict(report, configuration, advice, store.data_dir.as_deref(), paint));
     if store.snapshot.is_some() && !report.residue.is_empty() {
         out.push_str(
             "No command changes this copy, so protect it like the plaintext itself, or replace it.\n",
@@ -84,7 +85,7 @@ pub(crate) fn states(report: &Report) -> Vec<String> {
 
 /// Returns the verdict lines that end the audit's report, without colours and without the [`migration`] command.
 pub(crate) fn conclusion(report: &Report, configuration: Option<Health>) -> Vec<String> {
-    verdict(report, configuration, None, Paint::new(false)).lines().map(str::to_owned).collect()
+    verdict(report, configuration, None, None, Paint::new(false)).lines().map(str::to_owned).collect()
 }
 
 /// Returns the command that rewrites the copies that are plaintext or under an old key, if there are any.
@@ -154,7 +155,13 @@ fn tally(problem_count: u64, stale_count: u64, live: u64) -> String {
 
 /// Formats the overall verdict, followed by `advice` and by notes on wrong keys and on former values.
 /// `configuration` is the result of checking the server's encryption file, or `None` if that found nothing to report.
-fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String>, paint: Paint) -> String {
+fn verdict(
+    report: &Report,
+    configuration: Option<Health>,
+    advice: Option<String>,
+    data_dir: Option<&Path>,
+    paint: Paint,
+) -> String {
     let mut out = String::new();
     // `report.copies` has counts of stored values, by resource and key. Live values are the present revisions, and
     // stale ones are not under the key that now encrypts.
@@ -216,11 +223,11 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
     if let Some(advice) = advice {
         let _ = writeln!(out, "{advice}");
     }
-    out + &residue(report)
+    out + &residue(report, data_dir)
 }
 
 /// Formats what remains of former plaintext, what could not be searched for it, and the step that removes it.
-fn residue(report: &Report) -> String {
+fn residue(report: &Report, data_dir: Option<&Path>) -> String {
     let residue = &report.residue;
     let mut out = String::new();
     for (resource, count) in &residue.old_revisions {
@@ -249,16 +256,20 @@ fn residue(report: &Report) -> String {
     }
 
     if !out.is_empty() {
-        let _ = writeln!(out, "To remove former values: {}", purge_command(residue.engine, report.revision));
+        let _ = writeln!(out, "To remove former values: {}", purge_command(report, data_dir));
     }
     out
 }
 
-/// Returns the step that removes the values which were replaced up to `revision` from the store's history and file.
-fn purge_command(engine: Option<Engine>, revision: i64) -> String {
-    match engine {
+/// Returns the step that removes the former values from the history and the file of the audited store.
+fn purge_command(report: &Report, data_dir: Option<&Path>) -> String {
+    let Report { revision, residue, .. } = report;
+    match residue.engine {
         Some(Engine::Etcd) => format!("etcdctl compact --physical {revision}; etcdctl defrag --cluster"),
-        Some(Engine::Embedded) => "coffer defrag".to_owned(),
+        Some(Engine::Embedded) => match data_dir {
+            Some(directory) => format!("coffer defrag --data-dir {}", quote(&directory.to_string_lossy())),
+            None => "coffer defrag, with the kubeconfig or the --data-dir of that server".to_owned(),
+        },
         Some(Engine::Kine) => {
             "once kine has compacted them, stop it and run: sqlite3 state.db VACUUM".to_owned()
         }
@@ -297,7 +308,7 @@ mod tests {
                 &[
                     NOT_CLEAN,
                     "The file's free pages have held secrets in plaintext, and were not erased.",
-                    "To remove former values: coffer defrag",
+                    "To remove former values: coffer defrag, with the kubeconfig or the --data-dir of that server",
                 ],
             ),
         ] {

@@ -277,8 +277,11 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
 
     // Both sites derive their keys from one root secret, so each needs it, a key manager and the nodes' agents.
     add(state.lacks_root_file, Step::SaveRoot);
-    for ((role, _), derives) in sites.into_iter().zip(derives) {
+    // A site that does not encrypt refuses the root, so both get it before any setting changes.
+    for (role, _) in sites {
         add(state.lacks_root.contains(&role), Step::InstallRoot(role));
+    }
+    for ((role, _), derives) in sites.into_iter().zip(derives) {
         add(!derives, Step::Configure(role));
     }
 

@@ -8,9 +8,16 @@ use serde_json::Value as Json;
 /// The group of the generators that upstream lacks.
 const OWN_GROUP: &str = "coffer.dev";
 
-/// The fields of `spec.provider` that ESO 2.10 has added. They are compared only if upstream has them.
-const LATER_FIELDS: [&str; 3] =
-    [".github.secretType", ".nebiusmysterybox.auth.workloadIdentity", ".openBao.auth.kubernetes"];
+/// The fields that ESO has added since 2.9. They are compared only if upstream has them.
+const LATER_FIELDS: [&str; 7] = [
+    ".doppler.host",
+    ".github.secretType",
+    ".kubernetesAuthCredentials.serviceAccountRef",
+    ".nebiusmysterybox.auth.workloadIdentity",
+    ".openBao.auth.kubernetes",
+    ".prefix",
+    ".suffix",
+];
 
 /// Schema keywords that must be equal.
 const KEYWORDS: [&str; 14] = [

@@ -1,6 +1,5 @@
 //! The rehearsal of one ExternalSecret, with the controller's own decisions.
 
-use coffer_model::hash;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -8,6 +7,7 @@ use async_trait::async_trait;
 use coffer_model::annotations::login::EXPIRED;
 use coffer_model::annotations::rotation::Undone;
 use coffer_model::eso::store::StoreKey;
+use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::{Scope, SecretMap};
 use coffer_resolver::fetch::Generate;

@@ -1,6 +1,5 @@
 //! Expands `data` and `dataTo` into the writes for one store. No I/O.
 
-use coffer_resolver::fetch::check_transformed;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
@@ -10,6 +9,7 @@ use coffer_model::eso::push_secret::{
 };
 use coffer_providers::budget;
 use coffer_providers::contract::{Destination, PushRef, SecretMap, SourceSecret};
+use coffer_resolver::fetch::check_transformed;
 use coffer_template::{Data, Engine, Limit, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;

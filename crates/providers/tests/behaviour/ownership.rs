@@ -112,17 +112,16 @@ impl Suite<'_> {
         entry.deliver(b"canary-later").await.unwrap();
         assert_ne!(fetch(String::new()).await.unwrap().version, written);
         let earlier = fetch(format!("{prefix}{written}")).await;
-        if self.subject.key() == "scaleway" {
-            // The push has disabled it. A transient error would hold the deletion.
+        if ["scaleway", "kubernetes"].contains(&self.subject.key()) {
+            // Scaleway's push has disabled it, and Kubernetes keeps none. A transient error would hold the deletion.
             assert!(
                 matches!(earlier, Err(ProviderError { kind: FailureKind::Config, .. })),
                 "{:?}",
                 earlier.err()
             );
         } else {
-            // Kubernetes keeps no earlier version, and returns the current one.
-            let (earlier, is_kept) = (earlier.unwrap(), self.subject.key() != "kubernetes");
-            assert_eq!((earlier.version == written, earlier.content == first.content), (is_kept, is_kept));
+            let earlier = earlier.unwrap();
+            assert!(earlier.version == written && earlier.content == first.content);
         }
         entry.writer.retract(&receipt).await.unwrap();
         // A transient error would hold a repeated deletion. Secrets Manager rejects a read in its recovery window.

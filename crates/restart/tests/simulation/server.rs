@@ -115,8 +115,10 @@ impl Server {
 
     pub(super) fn delete(&mut self, name: &str) {
         self.note(format!("{name} is deleted"));
-        let workload = self.workloads.extract_if(.., |it| it.name == name).next().unwrap();
-        self.api.delete_object(&plural(&workload), workload.namespace, name);
+        match self.workloads.extract_if(.., |it| it.name == name).next() {
+            Some(workload) => self.api.delete_object(&plural(&workload), workload.namespace, name),
+            None => self.api.delete_object("secrets", "n", name),
+        }
     }
 
     pub(super) fn tick(&mut self, seconds: i64) {

@@ -121,7 +121,10 @@ fn a_rollout_past_its_progress_deadline_has_failed_and_shows_why() {
 #[test]
 fn no_pod_is_stopped_whose_config_map_is_being_deleted() {
     let mut run = Scenario::new(vec![rolling("a", "db app")]);
-    run.edit_object("app", json!({"metadata": {"deletionTimestamp": time(run.now())}}));
+    run.edit_object(
+        "app",
+        json!({"metadata": {"deletionTimestamp": time(run.now()), "finalizers": ["example.com/hold"]}}),
+    );
     run.rotate(NEW);
     let report = run.restart("db", "a Blocked");
     assert!(report.contains("app is being deleted"), "{report}");

@@ -237,6 +237,10 @@ mod drongo {
         process.wait_until(|| drongo.call("GET", "", &json!({})).is_some());
         drongo.project.world.network.route(API, move |sent| {
             let (path, body) = (sent.uri().path_and_query().unwrap(), String::from_utf8_lossy(sent.body()));
+            // drongo ignores the filter of a list, and none of its secrets has the labels that a search asks for.
+            if path.query().is_some_and(|query| query.contains("filter=labels.")) {
+                return Response::new(200, "{}".to_owned());
+            }
             let answer = request(&url, sent.method().as_str(), path.as_str(), &[], &body).unwrap();
             Response::new(answer.status, answer.body)
         });

@@ -178,11 +178,11 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
         "lang/peers::differential",
         "keys/it::rotation",
         "operator/controllers::push_record",
-        "operator/controllers::simulation::every_",
-        "operator/controllers::simulation::applications::no_seed",
-        "operator/controllers::simulation::life_cycle::no_seed",
-        "operator/controllers::simulation::rotation::no_seed",
-        "restart/simulation::the_invariants",
+        "operator/controllers::simulation::slow::every_",
+        "operator/controllers::simulation::applications::slow::no_seed",
+        "operator/controllers::simulation::life_cycle::slow::no_seed",
+        "operator/controllers::simulation::rotation::slow::no_seed",
+        "restart/simulation::slow::the_invariants",
     ];
     run(Command::new(std::env::current_exe()?).args(["test", "--only"]).args(tests).envs([
         ("PROPTEST_RNG_SEED", seed.as_str()),

@@ -143,6 +143,7 @@ impl ControlPlane {
     fn server_with_store(&mut self, options: &Options<'_>) -> anyhow::Result<Command> {
         let data = format!("--data-dir={}", self.directory.join("data").display());
         if !options.upstream {
+            // With its defaults, this server encrypts Secrets, and kube-apiserver does not.
             let mut command = inside(options.namespace, &coffer()?);
             command.args(["apiserver", &data]);
             return Ok(command);

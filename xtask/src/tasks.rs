@@ -18,7 +18,7 @@ const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance s
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", args_override_self = true, after_help = ESO)]
 pub(crate) enum Task {
-    /// Run every test that needs no peer, on the build of `cargo quick`
+    /// Run the quick tests that need no peer, on the build of `cargo quick`
     Test {
         /// Also install the peers, and run their tests and all linters. Needs Python 3.15, apt and root
         #[arg(long)]

@@ -208,36 +208,40 @@ mod tests {
         assert_eq!(pattern.matches(&"a".repeat(8 << 20)).await, Err(Limit::Steps.into()));
     }
 
-    #[tokio::test]
-    async fn a_budget_compiles_few_large_patterns_and_many_ordinary_ones() {
-        for (source, name, expected) in [
-            (r"\pL{60}", "key", 10..25),
-            (r"^[\w-]{1,63}$", "clé", 10..25),
-            (r"\w{200}", "clé", 1..4),
-            (r"^[\w-]{1,63}$", "key", 500..5000),
-        ] {
-            let count = async {
-                let mut count = 0;
-                while let Ok(pattern) = NamePattern::new(source).await
-                    && pattern.matches(name).await.is_ok()
-                {
-                    count += 1;
-                }
-                count
-            };
-            let budget = Arc::<Pool>::default().budget("ns");
-            let count = budget.clone().scope(count).await;
-            assert!(expected.contains(&count), "{count} times {source} for {name}");
-            assert_eq!(budget.exceeded(), Some(Limit::Steps));
-        }
-    }
-
     #[test]
     fn a_caller_that_cannot_wait_takes_an_expensive_pattern_for_a_match() {
         for (source, expected) in
             [("^a", true), ("^b", false), (r"^\w+b", false), ("(", false), (r"b\pL{150}", true)]
         {
             assert_eq!(may_match(source, &["a"]), expected, "{source}");
+        }
+    }
+
+    mod slow {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_budget_compiles_few_large_patterns_and_many_ordinary_ones() {
+            for (source, name, expected) in [
+                (r"\pL{60}", "key", 10..25),
+                (r"^[\w-]{1,63}$", "clé", 10..25),
+                (r"\w{200}", "clé", 1..4),
+                (r"^[\w-]{1,63}$", "key", 500..5000),
+            ] {
+                let count = async {
+                    let mut count = 0;
+                    while let Ok(pattern) = NamePattern::new(source).await
+                        && pattern.matches(name).await.is_ok()
+                    {
+                        count += 1;
+                    }
+                    count
+                };
+                let budget = Arc::<Pool>::default().budget("ns");
+                let count = budget.clone().scope(count).await;
+                assert!(expected.contains(&count), "{count} times {source} for {name}");
+                assert_eq!(budget.exceeded(), Some(Limit::Steps));
+            }
         }
     }
 }

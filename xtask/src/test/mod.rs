@@ -15,7 +15,7 @@ use self::timing::Timing;
 use crate::peers::{cargo, install, run};
 use crate::{arrows, citations, clippy, deny, dist, generate, lint};
 
-/// The tests that need no peer, on the build of the demo.
+/// The first tier, on the build of the demo.
 pub(crate) fn without_peers() -> anyhow::Result<()> {
     let timing = Timing::start();
     source_checks(&timing)?;

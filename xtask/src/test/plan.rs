@@ -6,21 +6,21 @@ use super::runner::Job;
 use super::tier::Tier;
 use crate::binaries::{self, Binary, Build, Target};
 
-/// The peers' cache of the first tier, so that a test that needs one fails on every machine.
+/// The peers' cache of all other tests, so that one that needs a peer fails on every machine.
 const NO_PEERS: &str = "/nonexistent/move-this-test-into-a-module-named-peers";
 
 /// The most tests in one process. They share its servers and tables, and run one after the other.
 const TESTS_PER_JOB: usize = 40;
 
-/// How long a test of the first tier may take, without the time in which it waits for a core.
-const FIRST_TIER_LIMIT: Duration = Duration::from_secs(120);
+/// How long a test without peers may take, without the time in which it waits for a core.
+const LIMIT: Duration = Duration::from_secs(120);
 /// A test with peers has a deadline for each wait, whose message says more than a kill.
 const PEERS_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// Which tests run.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Scope {
-    /// Those that need no peer.
+    /// The first tier.
     Quick,
     /// Both tiers.
     Gate,
@@ -51,26 +51,29 @@ pub(super) fn jobs(scope: Scope, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
         target.runs_by_default && target.may_match(filters) && !(scope == Scope::Quick && target.needs_peers)
     };
     let mut jobs = Vec::new();
+    let mut unmatched = filters.to_vec();
     for binary in binaries::build(scope.build(), is_wanted)? {
         let target = &binary.target;
         let mut tests = Vec::new();
         for test in binary.tests()?.into_iter().filter(|test| target.matches(test, filters)) {
             let tier = Tier::of(&test, target.needs_peers);
             if scope.includes(tier, target) {
+                unmatched.retain(|filter| !target.matches(&test, &[filter]));
                 tests.push((tier, test));
             } else if scope == Scope::Gate {
                 eprintln!("xtask: left to `cargo xtask conformance`: {}::{test}", target.name);
             }
         }
 
-        let (first, with_peers): (Vec<_>, Vec<_>) = tests.into_iter().partition(|it| it.0 == Tier::First);
+        let (with_peers, alone): (Vec<_>, Vec<_>) = tests.into_iter().partition(|it| Tier::Peers <= it.0);
         // The binary's tests each start their own servers, so the limit on processes limits those too.
         let length = if target.name.starts_with("coffer/") { 1 } else { TESTS_PER_JOB };
-        for tests in deal(with_peers, length).into_iter().chain(deal(first, TESTS_PER_JOB)) {
+        for tests in deal(with_peers, length).into_iter().chain(deal(alone, TESTS_PER_JOB)) {
             jobs.push(job(&binary, scope, tests)?);
         }
     }
-    // The first tier waits for nothing, so it keeps every core busy until the end.
+    anyhow::ensure!(unmatched.is_empty(), "no test matches {}", unmatched.join(", "));
+    // The tests without peers wait for nothing, so they keep every core busy until the end.
     jobs.sort_by_key(|job| !job.needs_peers);
     Ok(jobs)
 }
@@ -86,7 +89,7 @@ fn deal<T>(items: Vec<T>, length: usize) -> Vec<Vec<T>> {
 }
 
 fn job(binary: &Binary, scope: Scope, tests: Vec<(Tier, String)>) -> anyhow::Result<Job> {
-    let needs_peers = tests.iter().any(|(tier, _)| *tier != Tier::First);
+    let needs_peers = tests.iter().any(|(tier, _)| Tier::Peers <= *tier);
     let tests = Vec::from_iter(tests.into_iter().map(|(_, test)| test));
     let mut command = binary.command()?;
     command.args(["--test-threads=1", "--exact"]).args(&tests);
@@ -94,7 +97,7 @@ fn job(binary: &Binary, scope: Scope, tests: Vec<(Tier, String)>) -> anyhow::Res
     command.env("GOMAXPROCS", "1");
     command.envs((scope == Scope::Live).then_some(("COFFER_LIVE", "1")));
     command.envs((!needs_peers).then_some(("COFFER_PEERS", NO_PEERS)));
-    let limit = if needs_peers { PEERS_LIMIT } else { FIRST_TIER_LIMIT };
+    let limit = if needs_peers { PEERS_LIMIT } else { LIMIT };
     Ok(Job { binary: binary.target.name.clone(), tests, command, limit, needs_peers })
 }
 

@@ -109,9 +109,10 @@ impl Job {
             let is_stuck = self.limit < elapsed && self.limit + time_without_core(child.id()) < elapsed;
             anyhow::ensure!(
                 !is_stuck,
-                "{} is stuck: it has not ended in {:?}",
+                "{} is stuck: it has not ended in {:?}. The {} tests after it have not run",
                 self.tests[current],
-                self.limit
+                self.limit,
+                self.tests.len() - current - 1
             );
         }
     }

@@ -2,6 +2,8 @@
 
 /// The tests in a module of this name need a peer, Python, root or an optional provider.
 const PEERS: &str = "peers";
+/// These take too long for a newcomer's first run. Most are simulations, or need optimized libraries.
+const SLOW: &str = "slow";
 /// CI has shorter tests of the same kind, which the docs of each such module name.
 const LONG: &str = "long";
 /// Only their own suite runs them, because only that installs their peers.
@@ -12,6 +14,9 @@ const OWN_SUITE: &str = "own_suite";
 pub(super) enum Tier {
     /// Nothing but the build of the demo.
     First,
+    /// The build of CI.
+    Slow,
+    /// The build and the peers of CI.
     Peers,
     Long,
     OwnSuite,
@@ -27,6 +32,8 @@ impl Tier {
             Self::Long
         } else if is_in(PEERS) || target_needs_peers {
             Self::Peers
+        } else if is_in(SLOW) {
+            Self::Slow
         } else {
             Self::First
         }
@@ -44,6 +51,7 @@ mod tests {
             ("long_lived::long", false, Tier::First),
             ("promises::a", true, Tier::Peers),
             ("tls_advice::peers::a", false, Tier::Peers),
+            ("simulation::slow::a", false, Tier::Slow),
             ("long::crash::a", true, Tier::Long),
             ("peers::vault::long::a", false, Tier::Long),
             ("dr::upgrade::own_suite::a", true, Tier::OwnSuite),

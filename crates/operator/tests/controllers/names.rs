@@ -76,25 +76,6 @@ async fn webhook_warnings(object: &Json) -> Vec<String> {
     serde_json::from_value(review["response"]["warnings"].clone()).unwrap()
 }
 
-#[test]
-fn no_misspelling_of_a_setting_requests_a_value_and_each_gets_the_right_name() {
-    for setting in names::settings() {
-        for typed in [by_one_letter(setting.name), by_case_and_order(setting.name)].concat() {
-            assert!(!names::requests_value(&typed), "{typed}");
-            let annotations = Labels::from([(typed.clone(), "true".to_owned())]);
-            for kind in [Kind::ExternalSecret, setting.kinds[0]] {
-                let remedies =
-                    names::mistakes(kind, &Labels::new(), &annotations).into_iter().map(|it| it.remedy);
-                assert_eq!(
-                    Vec::from_iter(remedies),
-                    [Some(format!("did you mean {}?", setting.name))],
-                    "{typed}"
-                );
-            }
-        }
-    }
-}
-
 #[tokio::test]
 async fn a_mistyped_setting_keeps_the_password_and_gets_one_warning() {
     let world = fixture();
@@ -207,6 +188,29 @@ async fn the_operator_the_webhook_and_the_plan_say_what_the_validator_says() {
             );
             assert_eq!(Vec::from_iter(plan.warnings.into_iter().map(|it| it.message)), said);
             assert!(said.iter().all(|warning| world.events("es").contains(warning)), "{annotations}");
+        }
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn no_misspelling_of_a_setting_requests_a_value_and_each_gets_the_right_name() {
+        for setting in names::settings() {
+            for typed in [by_one_letter(setting.name), by_case_and_order(setting.name)].concat() {
+                assert!(!names::requests_value(&typed), "{typed}");
+                let annotations = Labels::from([(typed.clone(), "true".to_owned())]);
+                for kind in [Kind::ExternalSecret, setting.kinds[0]] {
+                    let remedies =
+                        names::mistakes(kind, &Labels::new(), &annotations).into_iter().map(|it| it.remedy);
+                    assert_eq!(
+                        Vec::from_iter(remedies),
+                        [Some(format!("did you mean {}?", setting.name))],
+                        "{typed}"
+                    );
+                }
+            }
         }
     }
 }

@@ -163,11 +163,15 @@ async fn survive(provider: &str, fault: Fault) {
     operator.end().await;
 }
 
-#[tokio::test]
-async fn a_failing_provider_changes_no_secret_delays_no_other_store_and_leaks_no_value() {
-    for provider in ["vault", "openBao"] {
-        for fault in FAULTS {
-            survive(provider, fault).await;
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failing_provider_changes_no_secret_delays_no_other_store_and_leaks_no_value() {
+        for provider in ["vault", "openBao"] {
+            for fault in FAULTS {
+                survive(provider, fault).await;
+            }
         }
     }
 }

@@ -141,28 +141,6 @@ async fn a_pod_that_a_restarter_creates_right_after_a_refresh_holds_only_the_new
 }
 
 #[tokio::test]
-async fn three_pods_that_never_restart_cost_three_tokens_in_a_week() {
-    let Fixture { world, tokens, operator, .. } = fixture(hourly()).await;
-    let mut most_secrets = 0;
-    for hour in 0..7 * 24 {
-        if let Some(index) = [0, 5, 30].iter().position(|it| *it == hour) {
-            start_pod(&world, ("ns", &format!("web-{index}")), "es", Usage::Variable);
-        }
-        let newest = tokens.0.lock().issued;
-        world.pass(seconds(HOUR)).await;
-        assert!(newest < tokens.0.lock().issued, "a refresh was withheld in hour {hour}");
-
-        // The grace period of a token that has just been released does not count.
-        let is_ordered = |state: &&Json| state["spec"]["garbageCollectionDeadline"].is_string();
-        let ordered = world.api.all(STATES).iter().filter(is_ordered).count();
-        assert!(tokens.live().len() - ordered <= 5, "hour {hour}: {:?}", tokens.live());
-        most_secrets = most_secrets.max(world.api.count(SECRETS, "ns"));
-    }
-    assert_eq!((tokens.live()[0], most_secrets), (1, 2), "the target and its record");
-    operator.end().await;
-}
-
-#[tokio::test]
 async fn a_deleted_external_secret_leaves_its_pods_their_tokens() {
     let Fixture { world, tokens, operator, .. } = fixture(hourly()).await;
     start_pod(&world, ("ns", "old"), "es", Usage::Variable);
@@ -249,4 +227,30 @@ async fn an_emergency_revokes_where_the_operator_does_not_rotate() {
     world.pass(seconds(49 * HOUR)).await;
     assert_eq!((world.secret("es.previous"), tokens.live()), (None, vec![3, 4]));
     operator.end().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn three_pods_that_never_restart_cost_three_tokens_in_a_week() {
+        let Fixture { world, tokens, operator, .. } = fixture(hourly()).await;
+        let mut most_secrets = 0;
+        for hour in 0..7 * 24 {
+            if let Some(index) = [0, 5, 30].iter().position(|it| *it == hour) {
+                start_pod(&world, ("ns", &format!("web-{index}")), "es", Usage::Variable);
+            }
+            let newest = tokens.0.lock().issued;
+            world.pass(seconds(HOUR)).await;
+            assert!(newest < tokens.0.lock().issued, "a refresh was withheld in hour {hour}");
+
+            // The grace period of a token that has just been released does not count.
+            let is_ordered = |state: &&Json| state["spec"]["garbageCollectionDeadline"].is_string();
+            let ordered = world.api.all(STATES).iter().filter(is_ordered).count();
+            assert!(tokens.live().len() - ordered <= 5, "hour {hour}: {:?}", tokens.live());
+            most_secrets = most_secrets.max(world.api.count(SECRETS, "ns"));
+        }
+        assert_eq!((tokens.live()[0], most_secrets), (1, 2), "the target and its record");
+        operator.end().await;
+    }
 }

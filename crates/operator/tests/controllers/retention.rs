@@ -212,31 +212,6 @@ async fn an_entry_that_an_edit_removes_is_copied() {
 }
 
 #[tokio::test]
-async fn an_adopted_secret_is_copied_before_it_can_go_with_its_owner() {
-    // An earlier release, or ESO, has adopted a Secret without a copy.
-    for was_adopted_earlier in [false, true] {
-        let world = fixture();
-        hand_made(&world, "es", &["k"]);
-        let operator = world.start("operator", |_| {}).await;
-        apply(&world, "es", &reading(json!({"immutable": true}))).await;
-        world.pass(seconds(30 * DAY)).await;
-
-        let doomed = if was_adopted_earlier { "es.replaced" } else { "es" };
-        if was_adopted_earlier {
-            world.api.delete_object(SECRETS, "ns", doomed);
-        }
-        world.api.delete_object(ES, "ns", "es");
-        // A foreground deletion takes the target before the operator sees anything.
-        if !was_adopted_earlier {
-            world.api.delete_object(SECRETS, "ns", doomed);
-        }
-        world.pass_collecting(seconds(6 * DAY)).await;
-        assert_eq!(["es", "es.replaced"].map(|it| contents(world.secret(it))), ["-", "k=by hand"]);
-        operator.end().await;
-    }
-}
-
-#[tokio::test]
 async fn a_secret_that_its_owner_has_created_goes_without_a_copy() {
     let world = fixture();
     let operator = world.start("operator", |_| {}).await;
@@ -266,4 +241,33 @@ async fn the_requests_that_0_1_2_has_recorded_cause_no_write() {
     world.pass(seconds(60)).await;
     assert!(world.api.all(SECRETS) == before);
     operator.end().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_adopted_secret_is_copied_before_it_can_go_with_its_owner() {
+        // An earlier release, or ESO, has adopted a Secret without a copy.
+        for was_adopted_earlier in [false, true] {
+            let world = fixture();
+            hand_made(&world, "es", &["k"]);
+            let operator = world.start("operator", |_| {}).await;
+            apply(&world, "es", &reading(json!({"immutable": true}))).await;
+            world.pass(seconds(30 * DAY)).await;
+
+            let doomed = if was_adopted_earlier { "es.replaced" } else { "es" };
+            if was_adopted_earlier {
+                world.api.delete_object(SECRETS, "ns", doomed);
+            }
+            world.api.delete_object(ES, "ns", "es");
+            // A foreground deletion takes the target before the operator sees anything.
+            if !was_adopted_earlier {
+                world.api.delete_object(SECRETS, "ns", doomed);
+            }
+            world.pass_collecting(seconds(6 * DAY)).await;
+            assert_eq!(["es", "es.replaced"].map(|it| contents(world.secret(it))), ["-", "k=by hand"]);
+            operator.end().await;
+        }
+    }
 }

@@ -290,29 +290,33 @@ async fn history(seed: u64, mistake: Option<Mistake>) -> Run {
     run
 }
 
-#[tokio::test]
-async fn the_invariants_hold_and_a_good_value_arrives_everywhere() {
-    let number = |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let first = number("COFFER_SEED", 15);
-    for seed in first..first + number("COFFER_SEEDS", 6) {
-        history(seed, None).await.assert_invariants(&format!("COFFER_SEED={seed}"));
-    }
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn each_planted_mistake_is_noticed() {
-    // Each search begins at a seed that is known to show the mistake.
-    for (mistake, first, rule) in [
-        (Mistake::OverlooksFailures, 0, "a bad value reached a second workload"),
-        (Mistake::NoProbation, 7, "a bad value reached a second workload"),
-        (Mistake::OverlooksDowntime, 11, "a workload with downtime went first"),
-        (Mistake::NoRecovery, 12, WITHHELD),
-        (Mistake::LosesAttempts, 0, "a restart was not on record"),
-    ] {
-        let mut seed = first;
-        while !history(seed, Some(mistake)).await.server.lock().violations.contains(rule) {
-            seed += 1;
-            assert!(seed < first + 60, "{mistake:?} went unnoticed");
+    #[tokio::test]
+    async fn the_invariants_hold_and_a_good_value_arrives_everywhere() {
+        let number = |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+        let first = number("COFFER_SEED", 15);
+        for seed in first..first + number("COFFER_SEEDS", 6) {
+            history(seed, None).await.assert_invariants(&format!("COFFER_SEED={seed}"));
+        }
+    }
+
+    #[tokio::test]
+    async fn each_planted_mistake_is_noticed() {
+        // Each search begins at a seed that is known to show the mistake.
+        for (mistake, first, rule) in [
+            (Mistake::OverlooksFailures, 0, "a bad value reached a second workload"),
+            (Mistake::NoProbation, 7, "a bad value reached a second workload"),
+            (Mistake::OverlooksDowntime, 11, "a workload with downtime went first"),
+            (Mistake::NoRecovery, 12, WITHHELD),
+            (Mistake::LosesAttempts, 0, "a restart was not on record"),
+        ] {
+            let mut seed = first;
+            while !history(seed, Some(mistake)).await.server.lock().violations.contains(rule) {
+                seed += 1;
+                assert!(seed < first + 60, "{mistake:?} went unnoticed");
+            }
         }
     }
 }

@@ -14,38 +14,6 @@ use super::site::{LONGEST_WRITE, Mistake, OBJECTS, Site};
 const EVENTS: usize = 600;
 
 #[test]
-fn no_value_becomes_unreadable_and_the_sites_converge() {
-    let number = |name, default| {
-        std::env::var(name).map_or(default, |text: String| text.parse::<u64>().expect("a number"))
-    };
-    let first = number("COFFER_SEED", 0);
-    let seeds = number("COFFER_SEEDS", 100);
-
-    let mut keys = 0;
-    let mut held = 0;
-    let mut conflicts = 0;
-    let mut failures = Vec::new();
-    for seed in first..first + seeds {
-        match simulate(seed, None) {
-            Ok(pair) => {
-                keys += pair.active.generated.len() + pair.other.generated.len();
-                held += pair.held;
-                let shared =
-                    pair.active.generated.iter().any(|revision| pair.other.generated.contains(revision));
-                conflicts += usize::from(shared && !pair.is_split());
-            }
-            Err(violation) => failures.push(format!("COFFER_SEED={seed}: {violation}")),
-        }
-    }
-
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(seeds < 100 || (seeds * 2 < keys as u64 && 0 < held && 0 < conflicts), "the runs are too quiet");
-    report(&format!(
-        "{seeds} seeds: {keys} keys, {held} values held back, {conflicts} runs with two keys of one name"
-    ));
-}
-
-#[test]
 fn a_rotation_resumes_replication_after_a_restore_has_reused_a_revision() {
     for seed in [1151, 1779, 2341, 2863, 3749, 4779] {
         assert_eq!(simulate(seed, None).err(), None, "seed {seed}");
@@ -70,33 +38,6 @@ fn a_standby_does_not_keep_pruning_the_write_key_of_one_node() {
 #[test]
 fn a_rotation_whose_bundle_was_lost_before_its_first_use_creates_another() {
     assert_eq!(simulate(5597, None).err(), None);
-}
-
-#[test]
-fn every_planted_mistake_is_caught() {
-    // Each search starts at a seed that is known to catch the mistake.
-    for (mistake, first, expected) in [
-        (Mistake::AgentReportsBeforeReload, 14, "lacks a key"),
-        (Mistake::ManagerOverlooksNode, 2, "lacks a key"),
-        (Mistake::NoPruneDelay, 2, "pruned in use"),
-        (Mistake::SyncComparesOnlyNames, 2, "lacks a key"),
-        (Mistake::SyncDropsHeldValue, 0, "no convergence"),
-        (Mistake::AgentKeepsProof, 1, "healthy but unreadable"),
-        (Mistake::AgentMissesRestart, 79, "removed from an unaudited file"),
-        (Mistake::AgentRemovesFromAnyFile, 79, "removed from an unaudited file"),
-        (Mistake::ManagerAcceptsOldAnswer, 7, "lacks a key"),
-        (Mistake::ManagerIgnoresLeases, 1, "healthy but unreadable"),
-        (Mistake::ManagerIgnoresRestore, 39, "no convergence"),
-        (Mistake::AgentOmitsAdoptedKeys, 2, "not escrowed"),
-        (Mistake::ManagerIgnoresFailedCopy, 278, "not escrowed"),
-    ] {
-        let caught = (first..first + 600)
-            .step_by(2)
-            .find(|seed| simulate(*seed, Some(mistake)).is_err_and(|found| found.starts_with(expected)));
-        let seed = caught.unwrap_or_else(|| panic!("{mistake:?} was not caught"));
-        report(&format!("{mistake:?}: caught by seed {seed}"));
-        assert!(simulate(seed, None).is_ok(), "seed {seed} fails without {mistake:?}");
-    }
 }
 
 #[expect(clippy::print_stderr, reason = "the conformance task shows these figures")]
@@ -310,4 +251,70 @@ fn converge_alone(site: &mut Site) -> Result<(), String> {
 
 fn pick(random: &SeededRandom, count: usize) -> usize {
     random.below(count as u64) as usize
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn no_value_becomes_unreadable_and_the_sites_converge() {
+        let number = |name, default| {
+            std::env::var(name).map_or(default, |text: String| text.parse::<u64>().expect("a number"))
+        };
+        let first = number("COFFER_SEED", 0);
+        let seeds = number("COFFER_SEEDS", 100);
+
+        let mut keys = 0;
+        let mut held = 0;
+        let mut conflicts = 0;
+        let mut failures = Vec::new();
+        for seed in first..first + seeds {
+            match simulate(seed, None) {
+                Ok(pair) => {
+                    keys += pair.active.generated.len() + pair.other.generated.len();
+                    held += pair.held;
+                    let shared =
+                        pair.active.generated.iter().any(|revision| pair.other.generated.contains(revision));
+                    conflicts += usize::from(shared && !pair.is_split());
+                }
+                Err(violation) => failures.push(format!("COFFER_SEED={seed}: {violation}")),
+            }
+        }
+
+        assert!(failures.is_empty(), "{}", failures.join("\n"));
+        assert!(
+            seeds < 100 || (seeds * 2 < keys as u64 && 0 < held && 0 < conflicts),
+            "the runs are too quiet"
+        );
+        report(&format!(
+            "{seeds} seeds: {keys} keys, {held} values held back, {conflicts} runs with two keys of one name"
+        ));
+    }
+
+    #[test]
+    fn every_planted_mistake_is_caught() {
+        // Each search starts at a seed that is known to catch the mistake.
+        for (mistake, first, expected) in [
+            (Mistake::AgentReportsBeforeReload, 14, "lacks a key"),
+            (Mistake::ManagerOverlooksNode, 2, "lacks a key"),
+            (Mistake::NoPruneDelay, 2, "pruned in use"),
+            (Mistake::SyncComparesOnlyNames, 2, "lacks a key"),
+            (Mistake::SyncDropsHeldValue, 0, "no convergence"),
+            (Mistake::AgentKeepsProof, 1, "healthy but unreadable"),
+            (Mistake::AgentMissesRestart, 79, "removed from an unaudited file"),
+            (Mistake::AgentRemovesFromAnyFile, 79, "removed from an unaudited file"),
+            (Mistake::ManagerAcceptsOldAnswer, 7, "lacks a key"),
+            (Mistake::ManagerIgnoresLeases, 1, "healthy but unreadable"),
+            (Mistake::ManagerIgnoresRestore, 39, "no convergence"),
+            (Mistake::AgentOmitsAdoptedKeys, 2, "not escrowed"),
+            (Mistake::ManagerIgnoresFailedCopy, 278, "not escrowed"),
+        ] {
+            let caught = (first..first + 600)
+                .step_by(2)
+                .find(|seed| simulate(*seed, Some(mistake)).is_err_and(|found| found.starts_with(expected)));
+            let seed = caught.unwrap_or_else(|| panic!("{mistake:?} was not caught"));
+            report(&format!("{mistake:?}: caught by seed {seed}"));
+            assert!(simulate(seed, None).is_ok(), "seed {seed} fails without {mistake:?}");
+        }
+    }
 }

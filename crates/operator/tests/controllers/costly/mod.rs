@@ -100,15 +100,6 @@ async fn check(build: fn(&str) -> Case) {
     operator.kill().await;
 }
 
-#[tokio::test]
-async fn the_costliest_manifest_of_each_field_is_synced_or_rejected_with_bounded_work() {
-    let mut failures = 0;
-    for build in CASES {
-        failures += usize::from(AssertUnwindSafe(check(build)).catch_unwind().await.is_err());
-    }
-    assert_eq!(failures, 0);
-}
-
 #[test]
 fn the_manual_has_a_row_for_each_case() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/syncing/operator-limits.md");
@@ -119,5 +110,18 @@ fn the_manual_has_a_row_for_each_case() {
     for (row, build) in rows.into_iter().zip(CASES) {
         let Case { field, result, .. } = build("http://store.invalid");
         assert!(row.starts_with(&format!("| {field} |")) && row.contains(result), "{field}: {row}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_costliest_manifest_of_each_field_is_synced_or_rejected_with_bounded_work() {
+        let mut failures = 0;
+        for build in CASES {
+            failures += usize::from(AssertUnwindSafe(check(build)).catch_unwind().await.is_err());
+        }
+        assert_eq!(failures, 0);
     }
 }

@@ -157,33 +157,6 @@ impl Site {
 }
 
 #[tokio::test]
-async fn a_kill_at_any_call_leaves_a_recorded_password_and_the_rotation_finishes() {
-    let mut interrupted_changes = 0;
-    for calls in 0.. {
-        let mut site = Site::taken_over().await;
-        let earlier = site.password();
-        site.faults().calls_until_kill = Some(calls);
-        site.rotate();
-        site.world.pass(seconds(1)).await;
-        if !site.faults().killed {
-            break;
-        }
-        assert!(site.has_recorded_password(), "{calls}");
-        interrupted_changes += usize::from(site.services.delivered() != Some(site.password()));
-
-        site.start().await;
-        site.pass(100).await;
-        assert!(
-            site.has_settled() && site.password() != earlier,
-            "{calls}: {} {}",
-            site.message(),
-            site.record().obstacle
-        );
-    }
-    assert!(0 < interrupted_changes);
-}
-
-#[tokio::test]
 async fn the_password_stays_while_a_holder_could_not_get_the_next() {
     for is_copied in [false, true] {
         let mut site = Site::taken_over().await;
@@ -349,4 +322,35 @@ async fn a_stored_record_of_a_change_is_finished() {
         "{}",
         site.message()
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_kill_at_any_call_leaves_a_recorded_password_and_the_rotation_finishes() {
+        let mut interrupted_changes = 0;
+        for calls in 0.. {
+            let mut site = Site::taken_over().await;
+            let earlier = site.password();
+            site.faults().calls_until_kill = Some(calls);
+            site.rotate();
+            site.world.pass(seconds(1)).await;
+            if !site.faults().killed {
+                break;
+            }
+            assert!(site.has_recorded_password(), "{calls}");
+            interrupted_changes += usize::from(site.services.delivered() != Some(site.password()));
+
+            site.start().await;
+            site.pass(100).await;
+            assert!(
+                site.has_settled() && site.password() != earlier,
+                "{calls}: {} {}",
+                site.message(),
+                site.record().obstacle
+            );
+        }
+        assert!(0 < interrupted_changes);
+    }
 }

@@ -63,28 +63,32 @@ impl Site {
 }
 
 #[tokio::test]
-async fn an_emergency_is_complete_once_the_server_rejects_all_that_has_leaked() {
-    for (waits, expected) in [(true, Outcome::Finished), (false, Outcome::Delivered)] {
-        let site = Site::with_server("https://app:{{ .password }}@server.test", false).await;
-        assert_eq!(site.outcome(&mut site.send(&site.coverage(true), waits)).await, expected);
-        site.pass(100).await;
-        assert_eq!(site.condition(), "Ready Rotated");
-
-        // The record drops the leaked generation at the next scheduled rotation.
-        let number = site.record().current().unwrap().number;
-        site.pass(25 * 3600).await;
-        assert_eq!(
-            (site.record().current().unwrap().number, &*site.condition()),
-            (number + 1, "Ready Rotated")
-        );
-    }
-}
-
-#[tokio::test]
 async fn an_emergency_is_incomplete_while_a_leaked_value_may_work() {
     for (other, keeps_passwords) in [("", true), ("{{ .password | sha256sum }}", false)] {
         let site = Site::with_server(other, keeps_passwords).await;
         let outcome = site.outcome(&mut site.send(&site.coverage(true), true)).await;
         assert_eq!(outcome, Outcome::Shortfall(Shortfall::Unrevocable(vec!["Password/p".to_owned()])));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_emergency_is_complete_once_the_server_rejects_all_that_has_leaked() {
+        for (waits, expected) in [(true, Outcome::Finished), (false, Outcome::Delivered)] {
+            let site = Site::with_server("https://app:{{ .password }}@server.test", false).await;
+            assert_eq!(site.outcome(&mut site.send(&site.coverage(true), waits)).await, expected);
+            site.pass(100).await;
+            assert_eq!(site.condition(), "Ready Rotated");
+
+            // The record drops the leaked generation at the next scheduled rotation.
+            let number = site.record().current().unwrap().number;
+            site.pass(25 * 3600).await;
+            assert_eq!(
+                (site.record().current().unwrap().number, &*site.condition()),
+                (number + 1, "Ready Rotated")
+            );
+        }
     }
 }

@@ -271,50 +271,54 @@ impl<'a> Run<'a> {
     }
 }
 
-#[test]
-fn no_seed_breaks_an_application_or_holds_its_rotation_needlessly() {
-    let first = super::env_number("COFFER_SEED", 0);
-    let seeds = super::env_number("COFFER_SEEDS", 8);
-    let mut total = Counts::default();
-    let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, &mut total).err()?));
-    let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
-    assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
+mod slow {
+    use super::*;
 
-    // Runs that lack one of these would show nothing about its rule.
-    let covered = [total.kills, total.held_takeovers, total.held_logins, total.cut_overs, total.revoked];
-    assert!(
-        super::is_small_sample(first, seeds) || covered.iter().all(|count| seeds <= 4 * count),
-        "{total:?}"
-    );
-    #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
-    {
-        println!("{seeds} runs: {total:?}");
-    }
-}
+    #[test]
+    fn no_seed_breaks_an_application_or_holds_its_rotation_needlessly() {
+        let first = super::super::env_number("COFFER_SEED", 0);
+        let seeds = super::super::env_number("COFFER_SEEDS", 8);
+        let mut total = Counts::default();
+        let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, &mut total).err()?));
+        let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
+        assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
 
-#[test]
-fn a_rotation_finishes_after_an_emergency_in_the_takeover() {
-    assert_eq!(run(56, None, &mut Counts::default()), Ok(()));
-}
-
-#[test]
-fn planted_mistakes_are_caught() {
-    // Each search starts at a seed that is known to catch its mistake.
-    for (mistake, first, expected) in [
-        (Mistake::OverlooksConsumers, 4, "name: a login was issued"),
-        (Mistake::MissesSessions, 1, "while a program held it"),
-        (Mistake::CountsOwnSessions, 0, "needlessly"),
-        (Mistake::TakesRejectionForLogin, 5, "predecessor: the restarts are paced"),
-        (Mistake::RejectsPredecessor, 0, "predecessor: all workloads restart"),
-    ] {
-        let catches = |seed: &u64| {
-            run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))
-        };
-        let seed = (first..first + 30).find(catches);
-        assert!(seed.is_some(), "{mistake:?}");
-        #[expect(clippy::print_stdout, reason = "it names the seed to start at")]
+        // Runs that lack one of these would show nothing about its rule.
+        let covered = [total.kills, total.held_takeovers, total.held_logins, total.cut_overs, total.revoked];
+        assert!(
+            super::super::is_small_sample(first, seeds) || covered.iter().all(|count| seeds <= 4 * count),
+            "{total:?}"
+        );
+        #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
         {
-            println!("{mistake:?}: {seed:?}");
+            println!("{seeds} runs: {total:?}");
+        }
+    }
+
+    #[test]
+    fn a_rotation_finishes_after_an_emergency_in_the_takeover() {
+        assert_eq!(run(56, None, &mut Counts::default()), Ok(()));
+    }
+
+    #[test]
+    fn planted_mistakes_are_caught() {
+        // Each search starts at a seed that is known to catch its mistake.
+        for (mistake, first, expected) in [
+            (Mistake::OverlooksConsumers, 4, "name: a login was issued"),
+            (Mistake::MissesSessions, 1, "while a program held it"),
+            (Mistake::CountsOwnSessions, 0, "needlessly"),
+            (Mistake::TakesRejectionForLogin, 5, "predecessor: the restarts are paced"),
+            (Mistake::RejectsPredecessor, 0, "predecessor: all workloads restart"),
+        ] {
+            let catches = |seed: &u64| {
+                run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))
+            };
+            let seed = (first..first + 30).find(catches);
+            assert!(seed.is_some(), "{mistake:?}");
+            #[expect(clippy::print_stdout, reason = "it names the seed to start at")]
+            {
+                println!("{mistake:?}: {seed:?}");
+            }
         }
     }
 }

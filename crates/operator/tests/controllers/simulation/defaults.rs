@@ -250,20 +250,26 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
     })
 }
 
-#[test]
-fn without_annotations_no_process_loses_its_value_and_every_token_ends() {
-    let first = env_number("COFFER_SEED", 0);
-    let seeds = first..first + env_number("COFFER_SEEDS", 4);
-    let holds = seeds.map(|seed| run(seed, None).unwrap_or_else(|why| panic!("COFFER_SEED={seed}: {why}")));
-    assert!(0 < holds.sum::<u64>(), "no run has held a token");
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn planted_mistakes_are_caught() {
-    for (mistake, expected) in
-        [(Mistake::BackdatesReplacement, "was revoked while"), (Mistake::DropsCopies, "has vanished")]
-    {
-        let is_caught = (0..20).any(|seed| run(seed, Some(mistake)).is_err_and(|why| why.contains(expected)));
-        assert!(is_caught, "{mistake:?}");
+    #[test]
+    fn without_annotations_no_process_loses_its_value_and_every_token_ends() {
+        let first = env_number("COFFER_SEED", 0);
+        let seeds = first..first + env_number("COFFER_SEEDS", 4);
+        let holds =
+            seeds.map(|seed| run(seed, None).unwrap_or_else(|why| panic!("COFFER_SEED={seed}: {why}")));
+        assert!(0 < holds.sum::<u64>(), "no run has held a token");
+    }
+
+    #[test]
+    fn planted_mistakes_are_caught() {
+        for (mistake, expected) in
+            [(Mistake::BackdatesReplacement, "was revoked while"), (Mistake::DropsCopies, "has vanished")]
+        {
+            let is_caught =
+                (0..20).any(|seed| run(seed, Some(mistake)).is_err_and(|why| why.contains(expected)));
+            assert!(is_caught, "{mistake:?}");
+        }
     }
 }

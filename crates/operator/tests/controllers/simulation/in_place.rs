@@ -128,24 +128,28 @@ async fn play(seed: u64, history: &mut Vec<String>) -> Result<u64, String> {
     ))
 }
 
-#[test]
-fn every_seed_keeps_the_only_password_and_finishes() {
-    let first = env_number("COFFER_SEED", 0);
-    let seeds = env_number("COFFER_SEEDS", 8);
-    let mut interrupted = 0;
-    let mut failures = Vec::new();
-    for seed in first..first + seeds {
-        let mut history = Vec::new();
-        match super::runtime().block_on(play(seed, &mut history)) {
-            Ok(count) => interrupted += count,
-            Err(violation) => {
-                failures.push(format!("COFFER_SEED={seed}: {violation}\nafter: {}", history.join("\n  ")))
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_seed_keeps_the_only_password_and_finishes() {
+        let first = env_number("COFFER_SEED", 0);
+        let seeds = env_number("COFFER_SEEDS", 8);
+        let mut interrupted = 0;
+        let mut failures = Vec::new();
+        for seed in first..first + seeds {
+            let mut history = Vec::new();
+            match super::super::runtime().block_on(play(seed, &mut history)) {
+                Ok(count) => interrupted += count,
+                Err(violation) => {
+                    failures.push(format!("COFFER_SEED={seed}: {violation}\nafter: {}", history.join("\n  ")))
+                }
             }
         }
+        assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
+        assert!(
+            super::super::is_small_sample(first, seeds) || 0 < interrupted,
+            "no fault fell between a change and its delivery"
+        );
     }
-    assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
-    assert!(
-        super::is_small_sample(first, seeds) || 0 < interrupted,
-        "no fault fell between a change and its delivery"
-    );
 }

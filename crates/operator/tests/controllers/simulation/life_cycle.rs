@@ -709,77 +709,82 @@ impl Run<'_> {
     }
 }
 
-#[test]
-fn no_seed_breaks_an_invariant() {
-    let first = super::env_number("COFFER_SEED", 0);
-    let seeds = super::env_number("COFFER_SEEDS", 8);
-    let mut total = Counts::default();
-    let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, true, &mut total).err()?));
-    let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
-    assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
+mod slow {
+    use super::*;
 
-    // Runs that lack one of these events or checks would show nothing about it.
-    let covered = [
-        total.kills,
-        total.namespaces,
-        total.restores,
-        total.revoked,
-        total.same_values,
-        total.removed_annotations,
-        total.emergencies,
-        total.statuses,
-        total.ready_after_survey,
-    ];
-    assert!(
-        super::is_small_sample(first, seeds) || covered.iter().all(|count| seeds <= 4 * count),
-        "{total:?}"
-    );
-    assert!(seeds < 100 || 0 < total.revoked_again, "{total:?}");
-    #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
-    {
-        println!("{seeds} runs: {total:?}");
-    }
-}
+    #[test]
+    fn no_seed_breaks_an_invariant() {
+        let first = super::super::env_number("COFFER_SEED", 0);
+        let seeds = super::super::env_number("COFFER_SEEDS", 8);
+        let mut total = Counts::default();
+        let failure =
+            |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, true, &mut total).err()?));
+        let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
+        assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
 
-#[test]
-fn an_interrupted_issue_on_a_lying_server_is_reported() {
-    assert_eq!(run(1805, None, false, &mut Counts::default()), Ok(()));
-}
-
-#[test]
-fn a_kill_while_a_credential_is_abandoned_loses_no_report() {
-    assert_eq!(run(1686, None, true, &mut Counts::default()), Ok(()));
-}
-
-#[test]
-fn a_dead_credential_from_before_an_overtaken_rotation_ends_the_pacing() {
-    assert_eq!(run(654, None, true, &mut Counts::default()), Ok(()));
-}
-
-#[test]
-fn planted_mistakes_are_caught() {
-    // Each search starts at a seed that is known to catch its mistake.
-    for (mistake, first, expected) in [
-        (Mistake::TakesRejectionForLogin, 7, "1: lease"),
-        (Mistake::IgnoresPodsOfDeletedSecret, 0, "2: lease"),
-        (Mistake::TrustsRevocation, 6, "3: "),
-        (Mistake::TrustsRestoredRecords, 0, "4: "),
-        (Mistake::HidesAbandonment, 2, "4: "),
-        (Mistake::RejectsPredecessor, 0, "5: "),
-        (Mistake::LosesSavedValues, 2, "6: "),
-        (Mistake::LosesFailedSurveys, 30, "status: Ready although the administrator"),
-        (Mistake::LosesRotations, 0, "status: a rotated credential"),
-    ] {
-        let has_further_events = expected.starts_with("status");
-        let catches = |seed: &u64| {
-            run(*seed, Some(mistake), has_further_events, &mut Counts::default())
-                .is_err_and(|found| found.starts_with(expected))
-        };
-        let seed = (first..first + 100).find(catches);
-        assert!(seed.is_some(), "{mistake:?}");
-        #[expect(clippy::print_stdout, reason = "it names the seed to start at")]
+        // Runs that lack one of these events or checks would show nothing about it.
+        let covered = [
+            total.kills,
+            total.namespaces,
+            total.restores,
+            total.revoked,
+            total.same_values,
+            total.removed_annotations,
+            total.emergencies,
+            total.statuses,
+            total.ready_after_survey,
+        ];
+        assert!(
+            super::super::is_small_sample(first, seeds) || covered.iter().all(|count| seeds <= 4 * count),
+            "{total:?}"
+        );
+        assert!(seeds < 100 || 0 < total.revoked_again, "{total:?}");
+        #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
         {
-            println!("{mistake:?}: {seed:?}");
+            println!("{seeds} runs: {total:?}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_issue_on_a_lying_server_is_reported() {
+        assert_eq!(run(1805, None, false, &mut Counts::default()), Ok(()));
+    }
+
+    #[test]
+    fn a_kill_while_a_credential_is_abandoned_loses_no_report() {
+        assert_eq!(run(1686, None, true, &mut Counts::default()), Ok(()));
+    }
+
+    #[test]
+    fn a_dead_credential_from_before_an_overtaken_rotation_ends_the_pacing() {
+        assert_eq!(run(654, None, true, &mut Counts::default()), Ok(()));
+    }
+
+    #[test]
+    fn planted_mistakes_are_caught() {
+        // Each search starts at a seed that is known to catch its mistake.
+        for (mistake, first, expected) in [
+            (Mistake::TakesRejectionForLogin, 7, "1: lease"),
+            (Mistake::IgnoresPodsOfDeletedSecret, 0, "2: lease"),
+            (Mistake::TrustsRevocation, 6, "3: "),
+            (Mistake::TrustsRestoredRecords, 0, "4: "),
+            (Mistake::HidesAbandonment, 2, "4: "),
+            (Mistake::RejectsPredecessor, 0, "5: "),
+            (Mistake::LosesSavedValues, 2, "6: "),
+            (Mistake::LosesFailedSurveys, 30, "status: Ready although the administrator"),
+            (Mistake::LosesRotations, 0, "status: a rotated credential"),
+        ] {
+            let has_further_events = expected.starts_with("status");
+            let catches = |seed: &u64| {
+                run(*seed, Some(mistake), has_further_events, &mut Counts::default())
+                    .is_err_and(|found| found.starts_with(expected))
+            };
+            let seed = (first..first + 100).find(catches);
+            assert!(seed.is_some(), "{mistake:?}");
+            #[expect(clippy::print_stdout, reason = "it names the seed to start at")]
+            {
+                println!("{mistake:?}: {seed:?}");
+            }
         }
     }
 }

@@ -48,66 +48,70 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<scenario::Counts, String> 
     runtime().block_on(scenario::run(seed, mistake))
 }
 
-#[test]
-fn every_seed_destroys_nothing_and_cleans_up() {
-    let first = env_number("COFFER_SEED", 0);
-    let seeds = env_number("COFFER_SEEDS", 8);
+mod slow {
+    use super::*;
 
-    let mut total = scenario::Counts::default();
-    let mut failures = Vec::new();
-    for seed in first..first + seeds {
-        match run(seed, None) {
-            Ok(counts) => total.add(&counts),
-            Err(violation) => failures.push(format!("COFFER_SEED={seed}: {violation}")),
+    #[test]
+    fn every_seed_destroys_nothing_and_cleans_up() {
+        let first = env_number("COFFER_SEED", 0);
+        let seeds = env_number("COFFER_SEEDS", 8);
+
+        let mut total = scenario::Counts::default();
+        let mut failures = Vec::new();
+        for seed in first..first + seeds {
+            match run(seed, None) {
+                Ok(counts) => total.add(&counts),
+                Err(violation) => failures.push(format!("COFFER_SEED={seed}: {violation}")),
+            }
         }
-    }
 
-    assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
+        assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
 
-    // Runs in which nothing is killed or destroyed would show nothing.
-    assert!(
-        is_small_sample(first, seeds)
-            || [total.kills, total.revoked, total.deleted, total.displaced]
-                .iter()
-                .all(|count| seeds <= 2 * count),
-        "{total:?}"
-    );
-    #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
-    {
-        println!("{seeds} runs: {total:?}");
-    }
-}
-
-#[test]
-fn rare_scenarios_keep_the_invariants() {
-    for (seed, scenario) in [
-        (140, "an entry that ESO skipped under IfNotExists gets another key"),
-        (190, "a read fails while an Orphan target has a further key"),
-        (388, "ESO's password is restored with the status of an edited ExternalSecret"),
-    ] {
-        assert_eq!(run(seed, None).err(), None, "{scenario}");
-    }
-}
-
-#[test]
-fn planted_mistakes_are_caught() {
-    // Each search starts at a seed that is known to catch its mistake.
-    for (mistake, first, expected) in [
-        (Mistake::DropsUpdates, 2, "lacks the value of its source"),
-        (Mistake::DropsCopies, 0, "without a way back"),
-        (Mistake::SkipsInspection, 0, "without a way back"),
-        (Mistake::DropsRecords, 0, "before it was stored"),
-        (Mistake::ForgetsRequests, 25, "without a trigger"),
-        (Mistake::ComparesStoreNames, 2, "a wanted value was deleted"),
-        (Mistake::LosesReceipts, 2, "was never cleaned up"),
-        (Mistake::ForgetsHolder, 0, "revoked while"),
-    ] {
-        let caught = (first..first + 60)
-            .find(|seed| run(*seed, Some(mistake)).is_err_and(|found| found.contains(expected)));
-        #[expect(clippy::print_stdout, reason = "it shows where the search should start")]
+        // Runs in which nothing is killed or destroyed would show nothing.
+        assert!(
+            is_small_sample(first, seeds)
+                || [total.kills, total.revoked, total.deleted, total.displaced]
+                    .iter()
+                    .all(|count| seeds <= 2 * count),
+            "{total:?}"
+        );
+        #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
         {
-            println!("{mistake:?}: {caught:?}");
+            println!("{seeds} runs: {total:?}");
         }
-        assert!(caught.is_some(), "{mistake:?}");
+    }
+
+    #[test]
+    fn rare_scenarios_keep_the_invariants() {
+        for (seed, scenario) in [
+            (140, "an entry that ESO skipped under IfNotExists gets another key"),
+            (190, "a read fails while an Orphan target has a further key"),
+            (388, "ESO's password is restored with the status of an edited ExternalSecret"),
+        ] {
+            assert_eq!(run(seed, None).err(), None, "{scenario}");
+        }
+    }
+
+    #[test]
+    fn planted_mistakes_are_caught() {
+        // Each search starts at a seed that is known to catch its mistake.
+        for (mistake, first, expected) in [
+            (Mistake::DropsUpdates, 2, "lacks the value of its source"),
+            (Mistake::DropsCopies, 0, "without a way back"),
+            (Mistake::SkipsInspection, 0, "without a way back"),
+            (Mistake::DropsRecords, 0, "before it was stored"),
+            (Mistake::ForgetsRequests, 25, "without a trigger"),
+            (Mistake::ComparesStoreNames, 2, "a wanted value was deleted"),
+            (Mistake::LosesReceipts, 2, "was never cleaned up"),
+            (Mistake::ForgetsHolder, 0, "revoked while"),
+        ] {
+            let caught = (first..first + 60)
+                .find(|seed| run(*seed, Some(mistake)).is_err_and(|found| found.contains(expected)));
+            #[expect(clippy::print_stdout, reason = "it shows where the search should start")]
+            {
+                println!("{mistake:?}: {caught:?}");
+            }
+            assert!(caught.is_some(), "{mistake:?}");
+        }
     }
 }

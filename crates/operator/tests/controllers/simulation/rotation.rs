@@ -439,56 +439,63 @@ impl<'a> Run<'a> {
     }
 }
 
-#[test]
-fn no_seed_revokes_a_held_credential_and_every_rotation_ends() {
-    let first = super::env_number("COFFER_SEED", 0);
-    let seeds = super::env_number("COFFER_SEEDS", 8);
-    let mut total = Counts::default();
-    let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, &mut total).err()?));
-    let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
+mod slow {
+    use super::*;
 
-    assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
+    #[test]
+    fn no_seed_revokes_a_held_credential_and_every_rotation_ends() {
+        let first = super::super::env_number("COFFER_SEED", 0);
+        let seeds = super::super::env_number("COFFER_SEEDS", 8);
+        let mut total = Counts::default();
+        let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, &mut total).err()?));
+        let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
 
-    // Runs in which nothing is killed or revoked would show nothing.
-    assert!(super::is_small_sample(first, seeds) || seeds <= total.kills.min(total.revoked), "{total:?}");
-    #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
-    {
-        println!("{seeds} runs: {total:?}");
-    }
-}
+        assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
 
-#[test]
-fn rare_scenarios_keep_the_invariants() {
-    for (seed, scenario) in [
-        (847, "writes of Secrets are denied just as a search begins and a refresh is due"),
-        (3_640_218_507, "an undelivered token is discarded during an outage of its check"),
-        (3_640_218_543, "the clock goes back after an undelivered token was discarded"),
-    ] {
-        assert_eq!(run(seed, None, &mut Counts::default()).err(), None, "{scenario}");
-    }
-}
-
-#[test]
-fn planted_mistakes_are_caught() {
-    // Each search starts at a seed that is known to catch its mistake.
-    for (mistake, first, expected) in [
-        (Mistake::SkipsSettling, 1, "revoked while a pod"),
-        (Mistake::ForgetsEarlierValues, 13, "revoked while a copy"),
-        (Mistake::TakesFailureForNobody, 2, "revoked while a pod"),
-        (Mistake::RenewsForNoTime, 2, "was not renewed"),
-        (Mistake::LosesRetirement, 0, "did not finish"),
-        (Mistake::MisreadsLifetime, 0, "a loop of"),
-        (Mistake::TakesRejectionForLogin, 3, "without a login"),
-        (Mistake::TrustsRevocation, 11, "were left behind"),
-    ] {
-        let catches = |seed: &u64| {
-            run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))
-        };
-        let seed = (first..first + 100).find(catches);
-        assert!(seed.is_some(), "{mistake:?}");
-        #[expect(clippy::print_stdout, reason = "it names the seed to start at")]
+        // Runs in which nothing is killed or revoked would show nothing.
+        assert!(
+            super::super::is_small_sample(first, seeds) || seeds <= total.kills.min(total.revoked),
+            "{total:?}"
+        );
+        #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
         {
-            println!("{mistake:?}: {seed:?}");
+            println!("{seeds} runs: {total:?}");
+        }
+    }
+
+    #[test]
+    fn rare_scenarios_keep_the_invariants() {
+        for (seed, scenario) in [
+            (847, "writes of Secrets are denied just as a search begins and a refresh is due"),
+            (3_640_218_507, "an undelivered token is discarded during an outage of its check"),
+            (3_640_218_543, "the clock goes back after an undelivered token was discarded"),
+        ] {
+            assert_eq!(run(seed, None, &mut Counts::default()).err(), None, "{scenario}");
+        }
+    }
+
+    #[test]
+    fn planted_mistakes_are_caught() {
+        // Each search starts at a seed that is known to catch its mistake.
+        for (mistake, first, expected) in [
+            (Mistake::SkipsSettling, 1, "revoked while a pod"),
+            (Mistake::ForgetsEarlierValues, 13, "revoked while a copy"),
+            (Mistake::TakesFailureForNobody, 2, "revoked while a pod"),
+            (Mistake::RenewsForNoTime, 2, "was not renewed"),
+            (Mistake::LosesRetirement, 0, "did not finish"),
+            (Mistake::MisreadsLifetime, 0, "a loop of"),
+            (Mistake::TakesRejectionForLogin, 3, "without a login"),
+            (Mistake::TrustsRevocation, 11, "were left behind"),
+        ] {
+            let catches = |seed: &u64| {
+                run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))
+            };
+            let seed = (first..first + 100).find(catches);
+            assert!(seed.is_some(), "{mistake:?}");
+            #[expect(clippy::print_stdout, reason = "it names the seed to start at")]
+            {
+                println!("{mistake:?}: {seed:?}");
+            }
         }
     }
 }

@@ -232,7 +232,7 @@ pub(crate) fn require_loaded(drift: Option<&Drift>, used: &[(&str, &str, &str)])
         "{NOT_LOADED}, and {} {verb} only in its memory: do not restart it",
         escaped(&lost.join(", "))
     ))
-    .next("put the missing keys back into the file; if no copy or escrow has them, export the objects with kubectl now"))
+    .next("put the missing keys or rules back into the file; if no copy or escrow has them, export the objects with kubectl now"))
 }
 
 /// Converts the error of a request to a server's storage endpoint to a failure with advice.

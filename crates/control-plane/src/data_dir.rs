@@ -82,6 +82,12 @@ impl DataDir {
             Error::with_context(kind, format!("cannot create the data directory {}", path.display()), error)
         })?;
 
+        // `coffer up` would create a second, empty store, and all objects would seem lost.
+        if path.join(DATA_FILE).is_file() && store::find_embedded(&path.join("store")).is_none() {
+            let message = format!("{} is the data directory of `coffer apiserver`", path.display());
+            return Err(Error::new(ErrorKind::DirectoryOfApiserver, message));
+        }
+
         // The path is made absolute, so that the kubeconfig's path works from any working directory.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let lock = Lock::take(&path).map_err(|error| Error::from_source(ErrorKind::NotOpened, error))?;
@@ -194,11 +200,7 @@ impl DataDir {
         if self.store().exists() {
             return Err(Error::new(
                 ErrorKind::KeysMissing,
-                format!(
-                    "{} is missing although {} holds data that it encrypted",
-                    path.display(),
-                    self.store().display()
-                ),
+                format!("{} is missing although {} holds data", path.display(), self.store().display()),
             ));
         }
 

@@ -41,6 +41,8 @@ pub enum ErrorKind {
     DataUnwritable,
     /// The data directory has been used, but its store is missing.
     StoreMissing,
+    /// The data directory has the store of `coffer apiserver`.
+    DirectoryOfApiserver,
     /// The data directory has a store, but no encryption configuration.
     KeysMissing,
     /// The data directory's keys or certificates cannot be generated or renewed.

@@ -39,9 +39,13 @@ impl From<Error> for Failure {
                 "run `coffer snapshot restore`, or specify --etcd-servers if the data is in etcd; to start empty, \
                  choose another --data-dir",
             ),
-            ErrorKind::KeysMissing => {
-                problem(error).next("restore the file from a backup; without it the Secrets cannot be read")
-            }
+            ErrorKind::DirectoryOfApiserver => usage(error).next(
+                "serve it with coffer apiserver, or restore a snapshot of it into a new --data-dir for coffer up",
+            ),
+            ErrorKind::KeysMissing => problem(error).next(
+                "restore the file from a backup, because the Secrets cannot be read without it; for a store in \
+                 plaintext, write it with a key and then the provider identity",
+            ),
             ErrorKind::InvalidEtcd => {
                 usage(error).next("write it as: --etcd-servers http://HOST:2379,https://HOST:2379")
             }
@@ -64,7 +68,8 @@ impl From<Error> for Failure {
                 unreachable(error).next("start the plugin or fix the cause that it reports, and keep its provider in the file: stored values need it")
             }
             ErrorKind::ForeignSecrets => problem(error)
-                .next("restore the keys that they were written under from a backup, or specify another store"),
+                .next("restore the keys that they were written under from a backup; for Secrets in plaintext, list the \
+                 provider identity after a key"),
             ErrorKind::NotConfigured => problem(error).next(
                 "specify their keys with --encryption-provider-config, or restore encryption.yaml to the data directory",
             ),

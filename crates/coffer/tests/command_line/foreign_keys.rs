@@ -100,7 +100,8 @@ async fn up_uses_no_configuration_that_decrypts_no_stored_secret() {
         "coffer: the store contains Secrets that no key of {path} decrypts, such as /registry/secrets/"
     );
     assert!(first.starts_with(&expected), "{first}");
-    let restore = "  restore the keys that they were written under from a backup, or specify another store\n";
+    let restore = "  restore the keys that they were written under from a backup; for Secrets in plaintext, list the \
+                   provider identity after a key\n";
     assert_eq!(next, restore);
     assert_eq!(std::fs::read_to_string(&file).expect("there"), FOREIGN, "the file stays as it was");
 
@@ -173,6 +174,15 @@ async fn apiserver_encrypts_a_new_store_and_has_the_guards_of_up() {
     until("the rejection", || process.log().contains(rejection).then_some(()));
     end(process);
     mark.assert_absent("the store", std::fs::read(at.join("data/store.db")).expect("a store"));
+
+    // Neither server hides one store behind another.
+    let ran = run(coffer(at).args(UP));
+    assert!(ran.code == 2 && ran.stderr.contains("directory of `coffer apiserver`"), "{ran:?}");
+    std::fs::create_dir(at.join("data/store")).expect("up has created no store");
+    std::fs::copy(at.join("data/store.db"), at.join("data/store/store.db")).expect("copied");
+    let ran = run(&mut server.command(&[]));
+    assert!(ran.code == 2 && ran.stderr.contains("has two stores"), "{ran:?}");
+    std::fs::remove_dir_all(at.join("data/store")).expect("removed");
 
     let ran = run(&mut server.command(&[]));
     assert!(ran.code == 1 && ran.stderr.contains("Secrets that no key of data/encryption.yaml"), "{ran:?}");

@@ -18,6 +18,7 @@ use coffer_server::endpoints::is_publishable;
 use coffer_server::flags::Review;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::security::SecurityError;
+use coffer_store::embedded::DATA_FILE;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
@@ -147,7 +148,7 @@ fn check_storage_flags(flags: &Apiserver) -> Result<(), Failure> {
         )
         .next("specify the file to reload with --encryption-provider-config"));
     }
-    flags.data_dir.as_deref().map_or(Ok(()), reject_directory_of_up)
+    flags.data_dir.as_deref().map_or(Ok(()), check_data_directory)
 }
 
 /// Returns the address to publish in the kubernetes Service.
@@ -165,10 +166,15 @@ fn endpoint(flags: &Apiserver, bound: SocketAddr, review: &mut Review) -> Option
     None
 }
 
-/// Rejects the data directory of `coffer up`, whose certificates, node and operator this server would ignore.
-fn reject_directory_of_up(directory: &Path) -> Result<(), Failure> {
+/// Rejects the data directory of `coffer up`, whose certificates, node and operator this server would ignore. Also
+/// rejects one in which a restore or `coffer up` has put a second store.
+fn check_data_directory(directory: &Path) -> Result<(), Failure> {
     let store = directory.join("store");
     let keys = directory.join("encryption.yaml");
+    if keys.is_file() && [directory, &store].iter().all(|it| it.join(DATA_FILE).is_file()) {
+        return Err(Failure::usage(format!("{} has two stores", directory.display()))
+            .next("move away either the files store.* or the folder store, which a restore or coffer up has created"));
+    }
     if !(store.is_dir() && keys.is_file() && directory.join("pki").is_dir()) {
         return Ok(());
     }

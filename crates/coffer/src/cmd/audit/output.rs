@@ -247,16 +247,21 @@ fn residue(report: &Report, data_dir: Option<&Path>) -> String {
             let size =
                 residue.unread_bytes.map(|bytes| format!(" ({})", HumanBytes(bytes))).unwrap_or_default();
             let lacks_history = report.copies.iter().any(|copies| copies.old_revisions.is_none());
-            let history = if lacks_history { " and its history" } else { "" };
+            let history = if lacks_history { ", history" } else { "" };
             let _ = writeln!(
                 out,
-                "Not checked: the running store's free pages{size}{history}, which keep any former plaintext."
+                "Not checked: the running store's free pages{size}{history} and write-ahead log, which keep any former plaintext."
             );
         }
     }
 
     if !out.is_empty() {
-        let _ = writeln!(out, "To remove former values: {}", purge_command(report, data_dir));
+        let purpose = if residue.is_empty() {
+            "If it has ever stored plaintext, remove that with"
+        } else {
+            "To remove former values"
+        };
+        let _ = writeln!(out, "{purpose}: {}", purge_command(report, data_dir));
     }
     out
 }
@@ -295,8 +300,8 @@ mod tests {
                 json!({"engine": "etcd", "unreadBytes": 3 << 20}),
                 &[
                     CLEAN,
-                    "Not checked: the running store's free pages (3.00 MiB), which keep any former plaintext.",
-                    ETCD,
+                    "Not checked: the running store's free pages (3.00 MiB) and write-ahead log, which keep any former plaintext.",
+                    "If it has ever stored plaintext, remove that with: etcdctl compact --physical 7; etcdctl defrag --cluster",
                 ],
             ),
             (

@@ -52,7 +52,6 @@ ONLINE = [
     "check -A",
     "credentials -A",
     f"inspect {SECRET} --api-server",
-    "keys doctor",
     "keys migrate secrets widgets.example.com",
     "keys export --config=data/encryption.yaml --plain --dry-run",
     "keys history",

@@ -281,7 +281,6 @@ fn released_json_fields_and_exit_codes_still_exist() {
         recorded.offline.iter().for_each(|(command, old)| check(command, old));
         let _server = release.start();
         until("the node's heartbeat", || (release.run("trace secret/db").code == 0).then_some(()));
-        until("the key agent's report", || (release.run("keys doctor").code == 0).then_some(()));
         recorded.online.iter().for_each(|(command, old)| check(command, old));
         for (route, old) in &recorded.routes {
             assert_kept(

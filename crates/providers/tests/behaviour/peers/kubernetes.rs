@@ -99,7 +99,7 @@ async fn labels_are_merged_extracted_and_searched(remote: &Remote, clients: &Cli
     }
     let mut labels = remote_ref("whole", "labels");
     labels.remote.metadata = true;
-    assert_eq!(shown(&clients.reader.get_secret_map(&labels).await.unwrap()), json!({"c": "\"1\""}));
+    assert_eq!(shown(&clients.reader.get_secret_map(&labels).await.unwrap()), json!({"c": "1"}));
 
     push(clients, &push_ref("whole", "extra"), b"x").await.unwrap();
     clients.writer.as_ref().unwrap().delete(&push_ref("whole", "k")).await.unwrap();

@@ -131,7 +131,14 @@ impl Kv for Probe {
 
     async fn watch(&self, request: WatchRequest) -> Result<WatchStream, KvError> {
         let loses = self.loses_events.clone();
-        let inner = self.inner.watch(request).await?.filter(move |message| {
+        let start = request.start.clone();
+        let inner = self.inner.watch(request).await?;
+        // A cache is ready before its watch opens, so a request for progress can come too early. The store repeats
+        // it by the clock, which stands still in these tests.
+        if self.progress_asked.lock().contains(&start) {
+            self.inner.request_progress(&start).await?;
+        }
+        let inner = inner.filter(move |message| {
             std::future::ready(
                 !(matches!(message, Ok(WatchMessage::Events(_))) && loses.load(Ordering::SeqCst)),
             )

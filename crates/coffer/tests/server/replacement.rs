@@ -88,7 +88,13 @@ fn the_server_names_what_the_stored_cluster_uses_and_it_lacks() {
     );
     server.kubectl().api().wait_for("/apis/example.com/v1alpha1/things", "ThingList");
     create(&server.kubectl(), &[object("example.com/v1alpha1", "Thing", "served", json!({}))]);
-    assert!(!server.log().contains("coffer: warning: "), "{}", server.log());
+    let plaintext = "Secrets are stored in plaintext; to encrypt them, specify --encryption-provider-config";
+    let warnings = |log: &str| {
+        Vec::from_iter(
+            log.lines().filter_map(|line| line.strip_prefix("coffer: warning: ")).map(str::to_owned),
+        )
+    };
+    assert_eq!(warnings(&server.log()), [plaintext]);
 
     server.end();
     for key in [
@@ -103,8 +109,11 @@ fn the_server_names_what_the_stored_cluster_uses_and_it_lacks() {
     server.restart();
     let log = until("the findings", || Some(server.log()).filter(|log| log.contains("--controllers=none")));
     assert_eq!(
-        Vec::from_iter(log.lines().filter_map(|line| line.strip_prefix("coffer: warning: "))),
+        warnings(&log),
         [
+            // The log includes the first start.
+            plaintext,
+            plaintext,
             "these aggregated APIs are not served: v1.metrics.k8s.io",
             "these stored resources are not served: clustertrustbundles.certificates.k8s.io",
             "these stored objects cannot be read: 1 ingresses.networking.k8s.io",

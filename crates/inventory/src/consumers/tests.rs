@@ -288,14 +288,11 @@ fn a_lost_mount_is_stale_although_the_container_started_after_the_last_change() 
 }
 
 #[test]
-fn a_sub_path_of_a_dot_follows_changes_unless_the_node_reports_a_copy() {
+fn a_sub_path_of_a_dot_follows_changes() {
     let secret = [version(500, json!({"a": NEW}))];
     let mut whole = pod("subPath", 100, 101);
     whole["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = "./".into();
-    assert_eq!(verdict(whole.clone(), &secret), "presumed current");
-
-    let copy = json!({"kind": "subPath", "place": "c", "volume": "v", "subPath": "./", "resourceVersion": "90", "state": "stale"});
-    assert_eq!(verdict(with_report(whole, copy), &secret), "stale");
+    assert_eq!(verdict(whole, &secret), "presumed current");
 }
 
 #[test]

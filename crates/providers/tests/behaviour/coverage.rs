@@ -14,7 +14,8 @@ fn add_subjects(file: &Path, keys: &mut BTreeSet<String>) {
             keys.extend(body.split('"').skip(1).step_by(2).map(str::to_owned));
         }
     }
-    for name in source.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')) {
+    let lines = source.lines().map(|line| line.trim_start_matches("pub(crate) "));
+    for name in lines.filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')) {
         let files = [format!("{name}.rs"), format!("{name}/mod.rs")].map(|name| file.with_file_name(name));
         for module in files.iter().filter(|module| module.exists() && !module.ends_with("coverage.rs")) {
             add_subjects(module, keys);

@@ -215,7 +215,10 @@ pub(crate) async fn use_store(key: &str, spec: &Json, context: &ProviderContext)
         Err(error) => errors.push(error),
         Ok(clients) => {
             errors.extend(clients.reader.validate().await.err());
-            errors.extend(clients.reader.get_secret(&remote_ref("name", "property")).await.err());
+            // A store that has no properties rejects one before it logs in.
+            for property in ["property", ""] {
+                errors.extend(clients.reader.get_secret(&remote_ref("name", property)).await.err());
+            }
             let find = Find { name: Some("name".to_owned()), ..Find::default() };
             errors.extend(clients.reader.get_all_secrets(&find).await.err());
             if clients.writer.is_some() {

@@ -38,6 +38,7 @@ def install(stage: Stage) -> None:
     next_second()
     for name, template in [("checkout", variable("db")), ("orders", variable("db")), ("reports", volume("db"))]:
         cluster.deployment("shop", name, template)
+    stage.shell("kubectl annotate -n shop deployment/reports coffer.dev/files-reread=true")
     for name in [*PODS, "reports-7b6c9d5f4-k8tzv"]:
         cluster.replica("shop", name)
     next_second()

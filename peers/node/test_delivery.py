@@ -114,7 +114,7 @@ class Pod:
 
     def consumers(self):
         report = json.loads(call("GET", self.path)["metadata"]["annotations"]["node.coffer.dev/secrets"])
-        return sorted(f"{one['kind']} {one['state']}" for one in report["consumers"])
+        return sorted(f"{one['kind']} {one['state'].replace('fileUpdated', 'current')}" for one in report["consumers"])
 
 
 def tasks():
@@ -465,10 +465,10 @@ class Delivery(Case):
 
 
 def verdicts(name, *flags):
-    """What `coffer trace` says about each use of a Secret."""
+    """What `coffer trace` says about each use of a Secret. A file is current whether or not its program is older."""
     command = [COFFER, "trace", f"secret/{name}", "--output=json", *flags]
     report = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
-    return sorted(f"{one['kind']} {one['state']}" for one in report["consumers"])
+    return sorted(f"{one['kind']} {one['state'].replace('fileUpdated', 'current')}" for one in report["consumers"])
 
 
 def restart_container(pod):

@@ -144,6 +144,7 @@ def set_up() -> None:
         signal(name)
         write(name)
     kubectl("create", "-f-", given={"apiVersion": "v1", "kind": "List", "items": [deployment(it) for it in CHANGES]})
+    kubectl("annotate", "deployment", *CHANGES, "coffer.dev/files-reread=true")
     for verbs, resources in [("get", "secrets"), ("list", "pods"), ("get,create", "pods/exec")]:
         role = resources.replace("/", "-")
         kubectl("create", "role", role, f"--verb={verbs}", f"--resource={resources}")

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_inventory::consumers::settings::FileReads;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
 use coffer_operator::holders::{
     CutOver, Holders, Inquiry, Inspection, PodAddress, RestartListener, Rollout, Sighting, StaleCopy,
@@ -28,7 +29,7 @@ use coffer_resolver::TrustedNamespaces;
 use coffer_restart::Request;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::gather::{self, Passes};
-use coffer_trace::{Acknowledgement, FileReads, Isolation, Options, ReferenceTable, ValueSearch};
+use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch};
 use coffer_types::time::Clock;
 use kube::Client;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation;
 use coffer_model::json::{items, members, string};
 use coffer_runtime::api::{PODS, Resource};
 use coffer_types::time::Timestamp;
@@ -77,6 +78,11 @@ impl Object {
     /// The condition of this type, or null.
     pub fn condition(&self, kind: &str) -> &Json {
         items(&self.status["conditions"]).iter().find(|found| found["type"] == kind).unwrap_or(&Json::Null)
+    }
+
+    /// Whether its annotation declares that its programs read their mounted files again.
+    pub(crate) fn rereads_files(&self) -> bool {
+        rotation::rereads_files(&strings_with(&self.metadata.annotations, "coffer.dev/"))
     }
 
     /// Whether it is a Job that starts no more pods.

@@ -34,6 +34,8 @@ impl Verdict {
 pub enum State {
     /// The current value.
     Current,
+    /// The current value is in a mounted file, but the program has started earlier and may not have read it again.
+    FileUpdated,
     /// An older value.
     Stale,
     /// The Secret or a key that it requires does not exist.
@@ -48,7 +50,7 @@ pub enum State {
 impl State {
     pub fn verdict(self) -> Verdict {
         match self {
-            Self::Current => Verdict::Current,
+            Self::Current | Self::FileUpdated => Verdict::Current,
             Self::Silent | Self::Unknown => Verdict::Unknown,
             Self::Stale | Self::Missing => Verdict::Stale,
         }

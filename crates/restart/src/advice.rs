@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::Holder;
+use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::input::Input;
 use coffer_inventory::kinds::{self, JOBS, STATEFUL_SETS};
 use coffer_inventory::pod::Pod;
-use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::references::Referrer;
 use coffer_inventory::text;
 use coffer_inventory::verdict::{Evidence, State, Verdict};
@@ -81,9 +81,17 @@ impl Planner<'_> {
         }
 
         // If pods need a restart, say how to get one. The reason is that of a certain verdict, if there is one.
-        let stale: Vec<_> = holders.iter().copied().filter(|it| it.consumer.needs_restart).collect();
-        if let Some(worst) = stale.iter().map(|it| &it.consumer).max_by_key(|consumer| consumer.certain) {
-            let reason = format!("{}: {}", worst.verdict.label(worst.certain), worst.message);
+        // `coffer restart NAME` also restarts a program that has started before its file was updated.
+        let is_restarted =
+            |it: &&Holder<'_>| it.consumer.needs_restart || it.consumer.state == State::FileUpdated;
+        let stale: Vec<_> = holders.iter().copied().filter(is_restarted).collect();
+        if let Some(worst) =
+            stale.iter().map(|it| &it.consumer).max_by_key(|it| (it.needs_restart, it.certain))
+        {
+            let reason = match worst.needs_restart {
+                true => format!("{}: {}", worst.verdict.label(worst.certain), worst.message),
+                false => worst.message.clone(),
+            };
             let (action, obstacle, fix) = self.remedy(workload, &stale);
             let message = obstacle.map_or(reason.clone(), |obstacle| format!("{reason}; {obstacle}"));
             return Decision { obstacle, fix, ..decision(action, &message) };
@@ -93,7 +101,7 @@ impl Planner<'_> {
         let updates_itself = |it: &Holder<'_>| {
             // Without evidence, as on a lost node or one that caches an immutable predecessor, nothing shows an update.
             let may_be_stuck = it.consumer.evidence == Evidence::None && !it.pod.terminating;
-            it.kind == UseKind::File && !self.options.files_read_once && !may_be_stuck
+            it.is_reread && !may_be_stuck
         };
         let not_current = holders.iter().filter(|it| it.consumer.verdict != Verdict::Current);
         let (action, message) = match not_current.min_by_key(|it| updates_itself(it)) {
@@ -161,8 +169,9 @@ impl Planner<'_> {
 /// further `flags`. It names no workload, so that running it again cannot skip a workload that has failed.
 pub fn command(options: &Options, namespace: &str, inputs: &BTreeSet<Input>, flags: &[String]) -> String {
     let inputs = Vec::from_iter(inputs.iter().map(Input::to_string));
+    let ignores_annotations = options.file_reads == FileReads::OnceDespiteAnnotations;
     let evidence =
-        [(options.verify, "--verify"), (options.files_read_once, "--files-read-once"), (true, "--wait")];
+        [(options.verify, "--verify"), (ignores_annotations, "--files-read-once"), (true, "--wait")];
     let evidence = evidence.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
     let words = inputs.iter().chain(flags).map(String::as_str).chain(evidence);
     text::command("coffer restart", &options.connection_flags, namespace, &Vec::from_iter(words))

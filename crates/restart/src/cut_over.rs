@@ -5,6 +5,7 @@ use coffer_inventory::input::InputKind;
 use coffer_inventory::kinds::JOBS;
 use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::{Use, UseKind};
+use coffer_inventory::secret::Secret;
 use coffer_inventory::workload::ONLY_POD;
 use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_runtime::api::ObjectKey;
@@ -14,8 +15,8 @@ use kube::Client;
 use crate::command::{complete, inventory};
 use crate::options::Options;
 
-/// Describes the first workload that would keep the present value of one of these `keys`. With `rereads_files`, a
-/// mounted file needs no restart.
+/// Describes the first workload that would keep the present value of one of these `keys`. With `rereads_files`, or
+/// with `coffer.dev/files-reread` on the Secret or the workload, a mounted file needs no restart.
 ///
 /// # Errors
 /// If the pods or their workloads cannot be listed.
@@ -27,17 +28,19 @@ pub async fn obstacle_to_cut_over(
 ) -> Result<Option<String>, String> {
     let inventory = inventory(client, options, &secret.namespace).await;
     complete(&inventory).map_err(|why| why.to_string())?;
+    let stored = Secret::get(client, InputKind::Secret, secret).await.ok().flatten();
+    let rereads_files = rereads_files || stored.is_some_and(|it| it.rereads_files());
 
-    let needs_restart = |it: &Use| {
+    let needs_restart = |pod: &Pod, it: &Use| {
         let has_key = it.takes_any_key() || it.named_keys().any(|(key, _)| keys.contains(&key));
-        let is_reread = rereads_files && it.kind == UseKind::File;
+        let is_reread = (rereads_files || pod.rereads_files) && it.kind == UseKind::File;
         it.is_of(InputKind::Secret, &secret.name) && it.is_read_by_container() && has_key && !is_reread
     };
     let holds = |pod: &&Pod| {
         !pod.finished
             && !pod.terminating
             && !pod.ignored_secrets.contains(&secret.name)
-            && pod.uses.iter().any(needs_restart)
+            && pod.uses.iter().any(|it| needs_restart(pod, it))
     };
     let describe =
         |pod: &Pod| Some(format!("{} cannot restart now: {}", pod.workload, obstacle(&inventory, pod)?));

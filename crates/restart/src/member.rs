@@ -38,12 +38,18 @@ pub(crate) struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    pub(crate) fn new(controller: &'a Controller, pods: Vec<&'a Pod>, record: &'a Record, now: i64) -> Self {
+    pub(crate) fn new(
+        controller: &'a Controller,
+        pods: Vec<&'a Pod>,
+        record: &'a Record,
+        now: i64,
+        kubelet_sync_period: Duration,
+    ) -> Self {
         let named = Vec::from_iter(record.inputs.keys().filter(|it| controller.policy.names(it)));
         let live = pods.iter().filter(|pod| !pod.terminating);
         Self {
             name: controller.object.to_string(),
-            reads: live.flat_map(|pod| reads::of(pod, &named, record, now)).collect(),
+            reads: live.flat_map(|pod| reads::of(pod, &named, record, now, kubelet_sync_period)).collect(),
             controller,
             pods,
             now,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::{Input, InputKind};
@@ -135,11 +136,11 @@ impl Observation {
     }
 
     /// Pairs each workload with its pods. No workload is selected for a restart yet.
-    pub(crate) fn snapshot(&self) -> Snapshot<'_> {
+    pub(crate) fn snapshot(&self, kubelet_sync_period: Duration) -> Snapshot<'_> {
         let now = self.inventory.now.as_second();
         let mut members = Vec::from_iter(self.inventory.controllers.values().map(|controller| {
             let pods = self.inventory.members(&controller.object).filter(|pod| !pod.finished);
-            Member::new(controller, pods.collect(), &self.record, now)
+            Member::new(controller, pods.collect(), &self.record, now, kubelet_sync_period)
         }));
         members.sort_by(|one, other| one.name.cmp(&other.name));
         Snapshot { observed: self, members, now }

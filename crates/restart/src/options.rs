@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_inventory::consumers::caches::NodeCaches;
-use coffer_inventory::consumers::settings::{ContentObserver, KUBELET_SYNC_PERIOD, Settings};
+use coffer_inventory::consumers::settings::{ContentObserver, FileReads, KUBELET_SYNC_PERIOD, Settings};
 use coffer_runtime::events::Reference;
 use coffer_types::time::Clock;
 
@@ -23,8 +23,8 @@ pub struct Options {
     pub clock: Arc<dyn Clock>,
     /// Whether a command reads variables and files in the containers, through exec.
     pub verify: bool,
-    /// Whether processes are assumed to read mounted files only when they start.
-    pub files_read_once: bool,
+    /// When programs are assumed to read their mounted files.
+    pub file_reads: FileReads,
     /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
     pub kubelet_sync_period: Duration,
     /// The names of the Secrets that are known to have existed. If one is absent, pods may still have its values.
@@ -48,7 +48,7 @@ impl Options {
         Self {
             clock,
             verify: false,
-            files_read_once: false,
+            file_reads: FileReads::Repeated,
             kubelet_sync_period: KUBELET_SYNC_PERIOD,
             awaited: Vec::new(),
             is_rotation: false,
@@ -63,7 +63,7 @@ impl Options {
         Settings {
             clock: &*self.clock,
             verify: self.verify,
-            files_read_once: self.files_read_once,
+            file_reads: self.file_reads,
             kubelet_sync_period: self.kubelet_sync_period,
             awaited: &self.awaited,
             node_caches: &self.node_caches,

@@ -1,11 +1,12 @@
 //! Which version of each key a container has. Pure. Times are Unix seconds.
 //!
-//! The kubelet reads an object when a container starts, so only the time of that start can tell. Shortly after a
+//! [`coffer_inventory::consumers::reads`] says when it has read them, and the record has the versions. Shortly after a
 //! change, the container may have either version: it then counts as lacking the new one, and also as trying it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use coffer_inventory::consumers::timing::START_MARGIN;
+use coffer_inventory::consumers::reads;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::pod::uses::{OtherKeys, Use, UseKind};
 use coffer_inventory::pod::{Pod, Run};
@@ -14,9 +15,6 @@ use coffer_inventory::text;
 use crate::record::history::Version;
 use crate::record::{Record, Value};
 use crate::symptoms;
-
-/// Seconds by which the files of a volume can lag behind their object, with the kubelet's default sync period.
-pub(crate) const VOLUME_LAG: i64 = 120;
 
 /// One container's use of one key of a Secret or ConfigMap, with the range of versions that it can have received.
 pub(crate) struct Read<'a> {
@@ -44,7 +42,13 @@ pub(crate) struct Read<'a> {
 /// Works out which versions of each key `pod` can have, by comparing its containers' start times with the history in
 /// the restart `record`. There is one entry for each use and key. `annotated` has the Secrets and ConfigMaps that its
 /// workload's annotations name, which every container is presumed to read through the API.
-pub(crate) fn of<'a>(pod: &'a Pod, annotated: &[&Input], record: &'a Record, now: i64) -> Vec<Read<'a>> {
+pub(crate) fn of<'a>(
+    pod: &'a Pod,
+    annotated: &[&Input],
+    record: &'a Record,
+    now: i64,
+    kubelet_sync_period: Duration,
+) -> Vec<Read<'a>> {
     // Gather the uses that the annotations imply, except in finished init containers, and those that the spec states.
     let containers = pod.containers.iter().filter(|(_, run)| !matches!(run, Run::Initialized(_)));
     let implied =
@@ -57,15 +61,15 @@ pub(crate) fn of<'a>(pod: &'a Pod, annotated: &[&Input], record: &'a Record, now
     for (usage, is_stated) in stated.chain(implied.iter().map(|it| (it, false))) {
         let Some((input, history)) = record.inputs.get_key_value(&usage.input()) else { continue };
 
-        // `at` is the container's start. What it read then can be up to `margin` seconds older.
+        // A container that has stopped counts with its last start, because it may have failed with what it read then.
         let run = pod.run(&usage.container).unwrap_or(Run::Stopped);
         let exit = pod.health.exits.iter().find(|it| it.container == usage.container);
         let at = match run {
             Run::Running(at) | Run::Initialized(at) => at,
             Run::Stopped => exit.map_or(pod.created, |it| it.started),
         };
-        let at = at.max(pod.created);
-        let margin = if usage.kind == UseKind::Environment { START_MARGIN } else { VOLUME_LAG };
+        let read = reads::Read::at_start(pod, usage, at, kubelet_sync_period);
+        let at = read.at;
 
         // Later sources in the spec can override a variable or a file, so gather their key names.
         let overrides = OtherKeys::from_iter(usage.layers().filter_map(|(other, _)| {
@@ -79,7 +83,7 @@ pub(crate) fn of<'a>(pod: &'a Pod, annotated: &[&Input], record: &'a Record, now
         for (key, versions) in history.keys.iter().filter(|(key, _)| used_keys.contains(*key)) {
             let Some(present) = versions.last() else { continue };
             // The newest version that was written early enough to have reached the container for certain.
-            let certain = versions.iter().rfind(|it| it.since < pod.created || it.since + margin <= at);
+            let certain = versions.iter().rfind(|it| read.follows(it.since));
             let has_started = run != Run::Stopped || pod.health.has_images();
             reads.push(Read {
                 pod,

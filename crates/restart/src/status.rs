@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_inventory::cluster::Inventory;
+use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::secret::Secret;
 use coffer_inventory::{kinds, list, text};
@@ -87,7 +88,7 @@ pub fn status<'a>(
             all.push(observed);
         }
 
-        let snapshots = Vec::from_iter(all.iter().map(select));
+        let snapshots = Vec::from_iter(all.iter().map(|it| select(it, options)));
         engine.introduce(&snapshots);
         let changes = snapshots.iter().flat_map(|snapshot| {
             engine.policy.probation =
@@ -128,8 +129,8 @@ async fn namespaces(client: &Client, namespace: &str, options: &Options) -> Resu
 
 /// Pairs each workload with its pods, and selects the changes that the last command or controller was restarting it
 /// for.
-fn select(observed: &Observation) -> Snapshot<'_> {
-    let mut snapshot = observed.snapshot();
+fn select<'a>(observed: &'a Observation, options: &Options) -> Snapshot<'a> {
+    let mut snapshot = observed.snapshot(options.kubelet_sync_period);
     let record = &observed.record;
     for member in &mut snapshot.members {
         let name = member.name.clone();
@@ -241,7 +242,10 @@ fn fix(
     if flags.is_empty() && worst.needs_eviction {
         flags.push("--evict".to_owned());
     }
-    let options = Options { files_read_once: rows.iter().any(|it| it.has_stale_files), ..options.clone() };
+    // Whoever has queued a workload for its files has not let an annotation spare it.
+    let has_files = rows.iter().any(|it| it.has_stale_files);
+    let file_reads = if has_files { FileReads::OnceDespiteAnnotations } else { FileReads::Once };
+    let options = Options { file_reads, ..options.clone() };
     Some(advice::command(&options, namespace, &inputs, &flags))
 }
 

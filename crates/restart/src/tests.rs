@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 
+use coffer_inventory::consumers::settings::KUBELET_SYNC_PERIOD;
 use coffer_inventory::consumers::{Consumer, Holder};
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::kinds::{DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS};
@@ -74,7 +75,7 @@ fn record() -> Record {
 
 fn receives(controller: &Controller, pod: &Pod, key: &str) -> bool {
     let record = record();
-    let member = Member::new(controller, vec![pod], &record, NOW);
+    let member = Member::new(controller, vec![pod], &record, NOW, KUBELET_SYNC_PERIOD);
     member.reads.iter().any(|it| it.is_received && it.values().any(|value| value.key == key))
 }
 
@@ -132,7 +133,7 @@ async fn outcome(
     let (controller, _) = parse(workload, pod);
     let pods = Vec::from_iter(pods.iter().map(|it| parse(workload, it).1));
     let record = Record::default();
-    let mut member = Member::new(&controller, pods.iter().collect(), &record, NOW);
+    let mut member = Member::new(&controller, pods.iter().collect(), &record, NOW, KUBELET_SYNC_PERIOD);
     member.stale.insert(Input::new(InputKind::Secret, "db"));
     member.stale_pods.insert(&pods[0].name);
     requirements::check(&kube::Client::new(service, "n"), &member, Method::Template, &record)
@@ -361,7 +362,7 @@ fn only_values_that_were_seen_in_every_pod_end_the_doubt_about_a_predecessor() {
         let (controller, mut pod) = parse(&workload, &pod(&Value::Null));
         pod.workload = controller.object.clone();
         let record = Record::default();
-        let mut member = Member::new(&controller, vec![&pod], &record, NOW);
+        let mut member = Member::new(&controller, vec![&pod], &record, NOW, KUBELET_SYNC_PERIOD);
         let consumer = Consumer { state, evidence, ..Consumer::default() };
         let holder = Holder {
             pod: &pod,
@@ -369,6 +370,7 @@ fn only_values_that_were_seen_in_every_pod_end_the_doubt_about_a_predecessor() {
             input: input.clone(),
             consumer,
             may_be_cached: false,
+            is_reread: false,
         };
         member.unverified = unverified::remaining(&member, &[holder]);
         let expected = json!({"metadata": {"annotations": {"coffer.dev/unverified": left}}});
@@ -468,7 +470,7 @@ fn a_stateful_set_that_is_stuck_on_an_image_takes_no_turn() {
             "containerStatuses": [{"name": "c", "state": {"waiting": {"reason": reason}}}]});
         let (controller, pod) = parse(&workload, &pod);
         let observed = Observation::new("n", Stored::new("n", None).unwrap());
-        let mut member = Member::new(&controller, vec![&pod], &observed.record, NOW);
+        let mut member = Member::new(&controller, vec![&pod], &observed.record, NOW, KUBELET_SYNC_PERIOD);
         member.stale.insert(Input::new(InputKind::Secret, "db"));
         let snapshot = Snapshot { observed: &observed, members: vec![member], now: NOW };
         let plan =
@@ -500,7 +502,7 @@ fn a_crashing_pod_needs_an_eviction_if_its_init_container_has_read_the_earlier_v
             "containerStatuses": [{"name": "c", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]});
         let (controller, pod) = parse(&workload, &pod);
         let record = record();
-        let member = Member::new(&controller, vec![&pod], &record, NOW);
+        let member = Member::new(&controller, vec![&pod], &record, NOW, KUBELET_SYNC_PERIOD);
         let found = match progress::of(&member, NOW - 10, &restart(Method::Template), None, evict) {
             progress::Progress::Failed(why) if why.ends_with("with --evict") => "failed",
             progress::Progress::Rolling(_, Some(_)) => "evicted",
@@ -526,7 +528,7 @@ fn an_eviction_awaits_the_probation_of_a_pod_from_just_before_the_restart() {
         let mut old = early.clone();
         (old.name, old.created) = ("a-0".to_owned(), 0);
         let record = Record::default();
-        let mut member = Member::new(&controller, vec![&old, &early], &record, now);
+        let mut member = Member::new(&controller, vec![&old, &early], &record, now, KUBELET_SYNC_PERIOD);
         member.stale_pods.insert(&old.name);
         let found =
             progress::of(&member, early.created + 1, &restart(Method::Eviction), Some(PROBATION), true);
@@ -567,7 +569,11 @@ fn a_value_that_returns_is_no_change_unless_its_version_has_been_dropped() {
         for (index, value) in (0..).zip(values.chars()) {
             record.note(&db, &content(&db, &[("pw", &value.to_string())], index * NOW), NOW);
         }
-        assert_eq!(Member::new(&controller, vec![&pod], &record, NOW).reads[0].lacks(), expected, "{values}");
+        assert_eq!(
+            Member::new(&controller, vec![&pod], &record, NOW, KUBELET_SYNC_PERIOD).reads[0].lacks(),
+            expected,
+            "{values}"
+        );
     }
 }
 
@@ -610,7 +616,7 @@ async fn an_isolated_namespace_shares_no_value() {
         observed.contents.insert(db.clone(), new.into());
         let pod = pod(&Value::Null);
         let (controller, pod) = parse(&workload(&json!({}), &pod["spec"]), &pod);
-        let mut member = Member::new(&controller, vec![&pod], &observed.record, NOW);
+        let mut member = Member::new(&controller, vec![&pod], &observed.record, NOW, KUBELET_SYNC_PERIOD);
         member.stale.insert(db);
         let snapshot = Snapshot { observed: &observed, members: vec![member], now: NOW };
         let plan = engine.decide(&observed.record, &snapshot, true);

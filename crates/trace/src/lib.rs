@@ -61,6 +61,6 @@ pub use self::search::copies::values::whole::CopiedValue;
 pub use self::search::copies::values::{InvalidValue, Value, ValueSearch, has_same_credentials};
 pub use self::search::holders::table::{InvalidTable, ReferenceTable};
 pub use self::search::holders::unchecked::{Acknowledgement, InvalidAcknowledgement, UncheckedHolder};
-pub use self::search::options::{FileReads, Options, ProgressListener};
+pub use self::search::options::{Options, ProgressListener};
 pub use self::search::owner::OwnerCondition;
 pub use self::search::replacement::ReplacementAdvice;

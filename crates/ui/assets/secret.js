@@ -32,7 +32,7 @@ import { timeline } from "./timeline.js";
 const FINDINGS = 4;
 
 /** @type {Tone[]} The order of the segments in the bar of pods. */
-const TONES = ["current", "inProgress", "unknown", "possiblyStale", "behind", "stale"];
+const TONES = ["current", "warning", "inProgress", "unknown", "possiblyStale", "behind", "stale"];
 
 /** @type {Partial<Record<Tone, string>>} */
 const MARKS = {

@@ -36,10 +36,6 @@ const EXAMPLES: &[(&[&str], &[Example])] = &[
         &["restart"],
         &[
             ("Restart the workloads that have an old value of a Secret", "coffer restart secret/db --wait"),
-            (
-                "Include those that mount it, but read it only at their start",
-                "coffer restart secret/tls --files-read-once",
-            ),
             ("Show what would be restarted in the whole cluster", "coffer restart -A --dry-run"),
             ("Show what unfinished restarts wait for", "coffer restart -A --status"),
         ],

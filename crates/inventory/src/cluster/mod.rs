@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use kube::Client;
 use parking_lot::Mutex;
 
-use self::reduced::{Reduced, Role};
+use self::reduced::{Declared, Reduced, Role};
 use crate::external::{self, External, Store};
 use crate::input::{Input, InputKind};
 use crate::kinds;
@@ -57,8 +57,8 @@ pub struct Inventory {
     /// For each workload, the Secrets and ConfigMaps that were created again, so that its restarted pods may have
     /// earlier values from a node's cache.
     pub unverified: HashMap<ObjectRef, BTreeSet<Input>>,
-    /// The Secrets whose new values each workload does not need.
-    ignored_secrets: HashMap<ObjectRef, Vec<String>>,
+    /// What the annotations of each workload say about its programs.
+    declared: HashMap<ObjectRef, Declared>,
     replica_set_owners: HashMap<ObjectRef, Option<ObjectRef>>,
     /// Each node, with the reason if it is not ready.
     nodes: HashMap<String, Option<String>>,
@@ -194,8 +194,8 @@ impl Inventory {
         self.insert(Reduced::with_uses(inputs, resource, object, self.now));
     }
 
-    fn insert(&mut self, Reduced { role, mentions, loan, ignored_secrets }: Reduced) {
-        self.ignored_secrets.extend(ignored_secrets.map(|it| *it));
+    fn insert(&mut self, Reduced { role, mentions, loan, declared }: Reduced) {
+        self.declared.extend(declared.map(|it| *it));
         if let Some(loan) = loan {
             self.borrowers.entry(loan.lender).or_default().push(loan.borrower);
         }
@@ -226,14 +226,21 @@ impl Inventory {
         self.pods.push(pod);
     }
 
-    /// Completes each pod with its ReplicaSet's owner, the Secrets that its workload ignores, and its node's state.
+    /// Completes each pod with its ReplicaSet's owner, what its workload declares, and its node's state.
     fn link_pods(&mut self, has_nodes: bool) {
         for (index, pod) in self.pods.iter_mut().enumerate() {
             let listed = self.replica_set_owners.get(&pod.workload);
             if let Some(owner) = listed.cloned().unwrap_or_else(|| pod.deployment.take()) {
                 pod.workload = owner;
             }
-            pod.ignored_secrets = self.ignored_secrets.get(&pod.workload).cloned().unwrap_or_default();
+            for declared in [Some(pod.workload.clone()), pod.cron_job()]
+                .iter()
+                .flatten()
+                .filter_map(|it| self.declared.get(it))
+            {
+                pod.ignored_secrets.extend_from_slice(&declared.ignored_secrets);
+                pod.rereads_files |= declared.rereads_files;
+            }
             let controller = (pod.workload.kind != PODS.kind).then(|| pod.workload.clone());
             for workload in controller.into_iter().chain(pod.cron_job()) {
                 self.members.entry(workload).or_default().push(index);

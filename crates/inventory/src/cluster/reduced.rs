@@ -21,8 +21,16 @@ pub struct Reduced {
     pub role: Role,
     pub(super) mentions: Vec<Mention>,
     pub(crate) loan: Option<Box<Loan>>,
-    /// The workload and the Secrets that its annotation [`IGNORED_SECRETS`] names, if it has that annotation.
-    pub(super) ignored_secrets: Option<Box<(ObjectRef, Vec<String>)>>,
+    /// The workload and what its annotations declare, if they do.
+    pub(super) declared: Option<Box<(ObjectRef, Declared)>>,
+}
+
+/// What the annotations of a workload say about its programs.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Declared {
+    /// The Secrets whose new values they do not need.
+    pub(super) ignored_secrets: Vec<String>,
+    pub(super) rereads_files: bool,
 }
 
 /// An Argo Rollout that takes its template from the workload in its `workloadRef`.
@@ -130,11 +138,17 @@ impl Reduced {
         let mut mentions = references::of(resource, object, inputs);
         mentions.shrink_to_fit();
 
-        let ignored_secrets = filled(&object.metadata.annotations[IGNORED_SECRETS]).map(|list| {
-            let names = list.split(',').map(|name| name.trim().to_owned()).collect();
-            Box::new((object.reference(kinds::owner_kind(resource)), names))
-        });
-        Self { role, mentions, loan: Loan::of(resource, object).map(Box::new), ignored_secrets }
+        let ignored = filled(&object.metadata.annotations[IGNORED_SECRETS]).into_iter();
+        let declared = Declared {
+            ignored_secrets: ignored
+                .flat_map(|it| it.split(','))
+                .map(|name| name.trim().to_owned())
+                .collect(),
+            rereads_files: object.rereads_files(),
+        };
+        let declared = (declared != Declared::default())
+            .then(|| Box::new((object.reference(kinds::owner_kind(resource)), declared)));
+        Self { role, mentions, loan: Loan::of(resource, object).map(Box::new), declared }
     }
 
     pub fn pod(&self) -> Option<&Pod> {
@@ -149,7 +163,7 @@ impl Reduced {
             role: self.role.clone(),
             mentions: mentions.cloned().collect(),
             loan: self.loan.clone(),
-            ignored_secrets: self.ignored_secrets.clone(),
+            declared: self.declared.clone(),
         }
     }
 

@@ -59,6 +59,7 @@ impl Consumer {
             _ if self.state == State::Missing => "missing",
             Verdict::Stale if self.is_unhealthy() => "failing",
             Verdict::Unknown if self.is_unhealthy() => "not ready",
+            Verdict::Current if self.state == State::FileUpdated => "file updated",
             Verdict::Current if self.is_unused() => "unused",
             verdict => verdict.label(self.certain),
         }

@@ -46,7 +46,7 @@ impl<'a> Holder<'a> {
             inventory.unverified.get(&self.pod.workload).is_some_and(|it| it.contains(&self.input));
         let is_inferred =
             !matches!(self.consumer.evidence, Evidence::Exec | Evidence::NodeReport | Evidence::Pod);
-        if is_marked && is_inferred && self.consumer.state == State::Current {
+        if is_marked && is_inferred && self.consumer.state.verdict() == Verdict::Current {
             self.consumer = Consumer {
                 state: State::Unknown,
                 verdict: Verdict::Unknown,

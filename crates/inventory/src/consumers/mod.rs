@@ -1,6 +1,7 @@
 //! Decides which value each use by a pod holds. Pure, except for `verify`.
 //!
-//! `docs/reference/trace-rules.md` has the rule for each kind of use. These rules complete it:
+//! [`reads`] says when each process has read its values, and `timing` compares that with the changes of their keys.
+//! These rules complete them:
 //!
 //! - A `subPath` of `.` mounts the whole volume, and counts as that.
 //! - A `subPath` mount is presumed current if its pod has waited for the Secret to be created.
@@ -31,11 +32,12 @@
 pub mod caches;
 mod consumer;
 mod health;
+pub mod reads;
 pub mod settings;
 pub mod starts;
 #[cfg(test)]
 mod tests;
-pub mod timing;
+mod timing;
 pub mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,9 +49,10 @@ use futures::StreamExt as _;
 use kube::Client;
 
 pub use self::consumer::Consumer;
-use self::settings::Settings;
-use self::timing::Read;
+use self::reads::Read;
+use self::settings::{FileReads, Settings};
 use crate::cluster::Inventory;
+use crate::external::External;
 use crate::input::{Input, InputKind};
 use crate::pod::uses::{OtherKeys, Use, UseKind};
 use crate::pod::{Pod, Run};
@@ -70,6 +73,8 @@ pub struct Holder<'a> {
     pub consumer: Consumer,
     /// Whether the use, if it is stale, may be so because its node caches a deleted, immutable object of the same name.
     pub may_be_cached: bool,
+    /// Whether it is a mounted file that gets a new value without a restart.
+    pub is_reread: bool,
 }
 
 /// Which value a use holds, and the evidence for that.
@@ -96,6 +101,11 @@ impl Finding {
     /// The finding for a use that holds no value, and so cannot be stale.
     fn holds_nothing(why: &str) -> Self {
         Self::certain(State::Current, Evidence::Pod, why)
+    }
+
+    /// The worst of the findings on the keys of one use.
+    fn worst(all: impl Iterator<Item = Self>) -> Self {
+        all.max_by_key(Self::severity).unwrap_or_else(|| Self::holds_nothing("it receives none of the keys"))
     }
 
     fn verdict(&self) -> Verdict {
@@ -163,9 +173,11 @@ impl<'a, 's> Evaluator<'a, 's> {
             .chain(inventory.frozen_nodes.get(key).into_iter().flatten().map(String::as_str))
             .collect();
 
+        let writers = if kind == InputKind::Secret { inventory.writers(key) } else { &[] };
+        let is_annotated = secret.is_some_and(|it| it.rereads_files) || External::all_reread_files(writers);
         Self {
             inventory,
-            settings,
+            settings: Settings { file_reads: settings.file_reads.if_annotated(is_annotated), ..settings },
             kind,
             key: key.clone(),
             secret,
@@ -280,7 +292,7 @@ impl<'a, 's> Evaluator<'a, 's> {
     ) -> Option<Result<Finding, String>> {
         // A file does not show what a process read from it earlier.
         let may_have_read_earlier = usage.kind == UseKind::File
-            && self.settings.files_read_once
+            && self.file_reads(pod).is_once()
             && inferred.verdict() != Verdict::Current;
         if may_have_read_earlier || pod.is_process() {
             return None;
@@ -316,6 +328,7 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     /// Builds the report's entry for a use from its `finding`.
     fn holder(&self, pod: &'a Pod, usage: &Use, finding: Finding) -> Holder<'a> {
+        let finding = self.with_updated_file(pod, usage, finding);
         let reported = pod.reported(usage);
         let has_lost_mount = reported.is_some_and(|it| it.resource_version == report::UNKNOWN_VERSION);
         let fixed = self.is_fixed(pod, usage)
@@ -339,7 +352,29 @@ impl<'a, 's> Evaluator<'a, 's> {
             evidence: finding.evidence,
             message: finding.message,
         };
-        Holder { pod, kind: usage.kind, input: usage.input(), consumer, may_be_cached: false }
+        let is_reread = usage.kind == UseKind::File && !self.file_reads(pod).is_once();
+        Holder { pod, kind: usage.kind, input: usage.input(), consumer, may_be_cached: false, is_reread }
+    }
+
+    /// Sets a current file apart if its program has started before the change, and may not read it again.
+    fn with_updated_file(&self, pod: &Pod, usage: &Use, finding: Finding) -> Finding {
+        let is_open = finding.state == State::Current
+            && usage.kind == UseKind::File
+            && matches!(pod.run(&usage.container), Some(Run::Running(_)))
+            && self.file_reads(pod) == FileReads::Unknown;
+        let at_start = self.secret.filter(|_| is_open).map(|secret| self.since_start(pod, usage, secret));
+        match at_start {
+            Some(Finding { state: State::Stale, message, .. }) => Finding::likely(
+                State::FileUpdated,
+                finding.evidence,
+                format!("the file is current, but the program {message}"),
+            ),
+            _ => finding,
+        }
+    }
+
+    fn file_reads(&self, pod: &Pod) -> FileReads {
+        self.settings.file_reads.if_annotated(pod.rereads_files)
     }
 
     /// The keys that reach `pod` through `usage`.
@@ -367,7 +402,7 @@ impl<'a, 's> Evaluator<'a, 's> {
     fn is_fixed(&self, pod: &Pod, usage: &Use) -> bool {
         match (usage.kind, pod.run(&usage.container)) {
             (UseKind::Environment | UseKind::SubPath, _) | (UseKind::File, Some(Run::Initialized(_))) => true,
-            (UseKind::File, Some(Run::Running(_))) => self.settings.files_read_once,
+            (UseKind::File, Some(Run::Running(_))) => self.file_reads(pod).is_once(),
             _ => false,
         }
     }
@@ -508,37 +543,30 @@ impl<'a, 's> Evaluator<'a, 's> {
         Finding::certain(state, Evidence::NodeReport, message)
     }
 
-    /// The times that decide which values the pod's volume has now, including how far the kubelet can lag behind.
-    fn present(&self, pod: &Pod, usage: &Use) -> Read {
-        // The kubelet adds up to half a period of jitter, and then has to do the work.
-        let lag = self.settings.kubelet_sync_period.as_secs().saturating_mul(2);
-        Read {
-            pod_created: pod.created,
-            pod_birth: pod.birth,
-            pod_started: pod.first_started,
-            at: self.inventory.now.as_second(),
-            volume_lag: Some(i64::try_from(lag).unwrap_or(i64::MAX)),
-            required: usage.required().is_some(),
-        }
+    /// A read of the pod's volume that takes place now.
+    fn present<'p>(&self, pod: &'p Pod, usage: &'p Use) -> Read<'p> {
+        Read::at_present(pod, usage, self.inventory.now.as_second(), self.settings.kubelet_sync_period)
+    }
+
+    /// The worst finding on the keys that the processes of `usage` have read when they started.
+    fn since_start(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
+        let keys = self.used_keys(pod, usage);
+        let reads = reads::at_starts(pod, usage, self.settings.kubelet_sync_period);
+        // Of equal findings, the last wins, and that of the oldest process says most.
+        Finding::worst(reads.iter().rev().flat_map(|read| keys.iter().map(|key| read.fixed(key, secret))))
     }
 
     /// Infers whether `usage`, one use of the Secret by `pod`, holds the present value, by comparing the times of the
     /// pod and its container with those at which the used keys changed.
     fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
-        // `present` is a read that takes place now, and `start` one at a container's start. `fixed` evaluates a value
-        // that is read once, and `following` one that the kubelet updates. The worst of the used keys decides.
-        let present = self.present(pod, usage);
-        let volume_lag = present.volume_lag.filter(|_| usage.kind != UseKind::Environment);
-        let start = |at| Read { at, volume_lag, ..present };
-        let worst = |verdict: &dyn Fn(&str) -> Finding| {
-            let worst =
-                self.used_keys(pod, usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
-            worst.unwrap_or_else(|| Finding::holds_nothing("it receives none of the keys"))
+        let at_present = || {
+            let read = self.present(pod, usage);
+            Finding::worst(self.used_keys(pod, usage).iter().map(|key| read.following(key, secret)))
         };
 
         match (usage.kind, pod.run(&usage.container)) {
             (UseKind::PullCredential, _) => Finding::holds_nothing("the kubelet reads it for each pull"),
-            (UseKind::VolumeCredential, _) => match worst(&|key| present.following(key, secret)) {
+            (UseKind::VolumeCredential, _) => match at_present() {
                 finding if finding.certain => finding,
                 _ => Finding::unknown(
                     "the storage driver may keep the credential that it mounted the volume with",
@@ -547,7 +575,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             _ if usage.container.is_empty() => Finding::holds_nothing("no container mounts the volume"),
             (_, None) => Finding::unknown("the node has not reported the container's state"),
             // An init container that has finished holds nothing itself, so it is at most likely to be stale.
-            (_, Some(Run::Initialized(at))) => match worst(&|key| start(at).fixed(key, secret)) {
+            (_, Some(Run::Initialized(_))) => match self.since_start(pod, usage, secret) {
                 Finding { state: State::Stale, evidence, message, .. } => Finding::likely(
                     State::Stale,
                     evidence,
@@ -557,8 +585,8 @@ impl<'a, 's> Evaluator<'a, 's> {
             },
             // A running container keeps the value from its start in a variable, a subPath mount or a file that it reads
             // once.
-            (_, Some(Run::Running(at))) if self.is_fixed(pod, usage) => {
-                let finding = worst(&|key| start(at).fixed(key, secret));
+            (_, Some(Run::Running(_))) if self.is_fixed(pod, usage) => {
+                let finding = self.since_start(pod, usage, secret);
                 let is_reached = match finding.state {
                     // The changed key may not reach the container, if a `subPathExpr` selects the keys or a later
                     // source can override them. The finding is then not certain.
@@ -573,7 +601,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             // What remains is a file that the kubelet updates, or a container that is not running. That is judged like
             // such a file, because it may have started a moment ago. `obstacle` says why the kubelet may not update it.
             (kind, Some(_)) => {
-                let finding = worst(&|key| present.following(key, secret));
+                let finding = at_present();
                 let reads_at_next_start =
                     kind == UseKind::Environment && finding.state == State::Current && pod.silence.is_none();
                 if reads_at_next_start {

@@ -9,6 +9,34 @@ use super::caches::NodeCaches;
 /// The kubelet's default `syncFrequency`.
 pub const KUBELET_SYNC_PERIOD: Duration = Duration::from_secs(60);
 
+/// When programs are assumed to read their mounted files.
+///
+/// The annotation `coffer.dev/files-reread` declares that they read them again. It counts on the Secret or ConfigMap,
+/// on all the ExternalSecrets that write it, on a workload and on a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileReads {
+    /// They read a file again after the kubelet has updated it.
+    Repeated,
+    /// Only the annotation tells. Without it, a file that has changed since the program's start is a warning.
+    Unknown,
+    /// They read a file only when they start, unless the annotation says otherwise.
+    Once,
+    /// They read a file only when they start.
+    OnceDespiteAnnotations,
+}
+
+impl FileReads {
+    /// The assumption about programs of which the annotation says that they read their files again.
+    pub fn if_annotated(self, is_annotated: bool) -> Self {
+        if is_annotated && self != Self::OnceDespiteAnnotations { Self::Repeated } else { self }
+    }
+
+    /// Whether a program needs a restart for a changed file.
+    pub fn is_once(self) -> bool {
+        matches!(self, Self::Once | Self::OnceDespiteAnnotations)
+    }
+}
+
 /// What a trace or a restart assumes about consumers, and whether it reads their containers.
 #[derive(Clone, Copy)]
 pub struct Settings<'a> {
@@ -16,8 +44,8 @@ pub struct Settings<'a> {
     pub clock: &'a dyn Clock,
     /// Whether variables and files are read in the containers, through exec.
     pub verify: bool,
-    /// Whether processes are assumed to read mounted files only when they start.
-    pub files_read_once: bool,
+    /// When programs are assumed to read their mounted files.
+    pub file_reads: FileReads,
     /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
     pub kubelet_sync_period: Duration,
     /// The names of the Secrets that are known to have existed. If one is absent, pods may still have its values.

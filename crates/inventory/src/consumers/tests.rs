@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 use super::caches::NodeCaches;
 use super::settings::KUBELET_SYNC_PERIOD;
 use super::*;
+use crate::cluster::reduced::Reduced;
 use crate::pod::uses;
 use crate::text::time;
 
@@ -23,7 +24,7 @@ fn version(at: i64, data: Json) -> Json {
 }
 
 /// A running pod that uses the Secret `s`. `kind` is `env`, `optional`, `envFrom`, `file` or `subPath`.
-fn pod(kind: &str, created: i64, started: i64) -> Json {
+pub(super) fn pod(kind: &str, created: i64, started: i64) -> Json {
     let reference = json!({"name": "s", "key": "a", "optional": kind == "optional"});
     let mut container = match kind {
         "env" | "optional" => json!({"env": [{"name": "A", "valueFrom": {"secretKeyRef": reference}}]}),
@@ -39,14 +40,14 @@ fn pod(kind: &str, created: i64, started: i64) -> Json {
 
 /// The verdict on the pod's first use. `versions` starts with the newest.
 fn verdict_in(inventory: Inventory, pod: Json, versions: &[Json]) -> &'static str {
-    verdict_with(false, inventory, pod, versions)
+    verdict_with(FileReads::Repeated, inventory, pod, versions)
 }
 
 fn settings<'a>(clock: &'a SystemClock, node_caches: &'a NodeCaches) -> Settings<'a> {
     Settings {
         clock,
         verify: false,
-        files_read_once: false,
+        file_reads: FileReads::Repeated,
         kubelet_sync_period: KUBELET_SYNC_PERIOD,
         awaited: &[],
         node_caches,
@@ -55,21 +56,28 @@ fn settings<'a>(clock: &'a SystemClock, node_caches: &'a NodeCaches) -> Settings
 }
 
 fn verdict_with(
-    files_read_once: bool,
+    file_reads: FileReads,
     mut inventory: Inventory,
     pod: Json,
     versions: &[Json],
 ) -> &'static str {
+    inventory.add(&PODS, &serde_json::from_value(pod).unwrap());
+    verdict_on(file_reads, inventory, versions)
+}
+
+fn verdict_on(file_reads: FileReads, mut inventory: Inventory, versions: &[Json]) -> &'static str {
     let versions: Vec<Secret> = serde_json::from_value(json!(versions)).unwrap();
     let timeline = versions.split_first().map(|(secret, earlier)| Timeline::new(secret, earlier));
     inventory.now = Timestamp::from_second(NOW).unwrap();
-    inventory.add(&PODS, &serde_json::from_value(pod).unwrap());
     let clock = SystemClock::new();
     let caches = NodeCaches::default();
-    let settings = Settings { files_read_once, ..settings(&clock, &caches) };
+    let settings = Settings { file_reads, ..settings(&clock, &caches) };
     let evaluator = Evaluator::new(&inventory, settings, &ObjectKey::new("", "s"), timeline.as_ref());
     let consumer = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1).consumer;
-    if consumer.state == State::Missing { "missing" } else { consumer.verdict.label(consumer.certain) }
+    match consumer.state {
+        State::Missing | State::FileUpdated => consumer.label(),
+        _ => consumer.verdict.label(consumer.certain),
+    }
 }
 
 fn verdict(pod: Json, versions: &[Json]) -> &'static str {
@@ -84,7 +92,10 @@ fn the_start_is_compared_with_the_last_write() {
         ("env", 500, 100, 504, "possibly stale"),
         ("env", 500, 100, 505, "current"),
         ("env", 500, 500, 501, "possibly stale"),
+        ("env", 500, 500, 502, "current"),
         ("env", 500, 501, 501, "current"),
+        // The node's clock is behind.
+        ("env", 500, 501, 440, "current"),
         ("env", 0, 0, 0, "current"),
         ("env", 0, -9, 1, "unknown"),
         ("env", 0, -9, 2, "current"),
@@ -110,6 +121,44 @@ fn the_start_is_compared_with_the_last_write() {
         )
     });
     assert_eq!(found, cases);
+}
+
+#[test]
+fn an_updated_file_is_a_state_of_its_own_unless_its_program_reads_it_again() {
+    use FileReads::{Once, OnceDespiteAnnotations, Unknown};
+    const ANNOTATION: &str = "coffer.dev/files-reread";
+
+    // The columns are the assumption, the annotated kind, the container's start and the verdict.
+    for (file_reads, annotated, started, expected) in [
+        (Unknown, "", 101, "file updated"),
+        (Unknown, "", 700, "presumed current"),
+        (Unknown, "Secret", 101, "presumed current"),
+        (Unknown, "StatefulSet", 101, "presumed current"),
+        (Once, "", 101, "stale"),
+        (Once, "Secret", 101, "presumed current"),
+        (Once, "StatefulSet", 101, "presumed current"),
+        (Once, "Pod", 101, "presumed current"),
+        (OnceDespiteAnnotations, "Secret", 101, "stale"),
+        (OnceDespiteAnnotations, "StatefulSet", 101, "stale"),
+    ] {
+        let mut versions = [version(500, json!({"a": NEW})), version(0, json!({"a": OLD}))];
+        let mut workload = json!({"metadata": {"name": "w"}});
+        let mut pod = pod("file", 100, started);
+        pod["metadata"]["ownerReferences"] =
+            json!([{"kind": "StatefulSet", "name": "w", "controller": true}]);
+        for (kind, object) in
+            [("Secret", &mut versions[0]), ("StatefulSet", &mut workload), ("Pod", &mut pod)]
+        {
+            object["metadata"]["annotations"] = json!({ANNOTATION: (kind == annotated).to_string()});
+        }
+
+        let objects = [(crate::kinds::STATEFUL_SETS, workload), (PODS, pod)].map(|(resource, object)| {
+            Reduced::new(&resource, &serde_json::from_value(object).unwrap(), Timestamp::default())
+        });
+        let inventory = Inventory::of(&ObjectKey::new("", "s"), objects.iter(), false);
+        let found = verdict_on(file_reads, inventory, &versions);
+        assert_eq!(found, expected, "{file_reads:?}, annotated {annotated:?}, from {started}");
+    }
 }
 
 #[test]
@@ -189,12 +238,12 @@ fn files_are_not_presumed_current_when_the_kubelet_does_not_update_them() {
 fn a_restarted_container_does_not_hide_an_older_reader_of_the_same_file() {
     let secret = [version(500, json!({"a": NEW}))];
     let mut pod = pod("file", 100, 900);
-    assert_eq!(verdict_with(true, Inventory::default(), pod.clone(), &secret), "current");
+    assert_eq!(verdict_with(FileReads::Once, Inventory::default(), pod.clone(), &secret), "current");
     pod["spec"]["initContainers"] =
         json!([{"name": "older", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]);
     pod["status"]["initContainerStatuses"] =
         json!([{"name": "older", "state": {"running": {"startedAt": time(101)}}}]);
-    assert_eq!(verdict_with(true, Inventory::default(), pod, &secret), "possibly stale");
+    assert_eq!(verdict_with(FileReads::Once, Inventory::default(), pod, &secret), "possibly stale");
 }
 
 #[test]
@@ -281,9 +330,9 @@ fn a_lost_mount_is_stale_although_the_container_started_after_the_last_change() 
     let secret = [version(500, json!({"a": NEW}))];
     let lost =
         json!({"kind": "volume", "place": "v", "resourceVersion": report::UNKNOWN_VERSION, "state": "stale"});
-    for files_read_once in [false, true] {
+    for file_reads in [FileReads::Repeated, FileReads::Unknown, FileReads::Once] {
         let pod = with_report(pod("file", 600, 601), lost.clone());
-        assert_eq!(verdict_with(files_read_once, Inventory::default(), pod, &secret), "stale");
+        assert_eq!(verdict_with(file_reads, Inventory::default(), pod, &secret), "stale");
     }
 }
 
@@ -342,7 +391,8 @@ fn a_key_that_a_later_projected_source_overrides_is_unused() {
 
         let clock = SystemClock::new();
         let caches = NodeCaches::default();
-        let settings = Settings { files_read_once, ..settings(&clock, &caches) };
+        let file_reads = if files_read_once { FileReads::Once } else { FileReads::Repeated };
+        let settings = Settings { file_reads, ..settings(&clock, &caches) };
         let mut evaluator = Evaluator::new(&inventory, settings, &ObjectKey::new("", "s"), Some(&secret));
         evaluator.layers.insert(Input::new(InputKind::Secret, "t"), timeline(added, json!({key: OLD})));
         let consumer = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1).consumer;

@@ -10,57 +10,30 @@
 //! | of a key without a time | unknown |
 
 use super::Finding;
+use super::reads::{ROUNDING, Read};
 use crate::input::InputKind;
 use crate::secret::{Period, Timeline};
 use crate::text::span;
 use crate::verdict::{Evidence, State};
 
-/// Seconds by which the kubelet's read of a variable may precede the container's start, including clock skew.
-pub const START_MARGIN: i64 = 5;
-/// The smallest difference of two whole-second times that proves a second between them.
-const ROUNDING: i64 = 2;
-
-/// When a container received its values, in Unix seconds.
-#[derive(Clone, Copy)]
-pub struct Read {
-    /// The creation of the pod. The kubelet reads nothing for a pod before it exists.
-    pub(crate) pod_created: i64,
-    /// The resource version of the pod's creation, if it is known and can be compared with the Secret's.
-    pub(crate) pod_birth: Option<u64>,
-    /// When the pod first ran, if that is known.
-    pub(crate) pod_started: Option<i64>,
-    /// The time of the read: the container's start, or the present for a file that the kubelet keeps up to date.
-    pub at: i64,
-    /// How far the values may lag behind the Secret if they come from a volume.
-    pub(crate) volume_lag: Option<i64>,
-    /// Whether the kubelet waits for the Secret to exist.
-    pub required: bool,
-}
-
-impl Read {
-    /// Whether the read is late enough to have seen a write of `secret` at `time`.
-    fn follows(&self, time: i64, secret: &Timeline) -> bool {
+impl Read<'_> {
+    /// Whether the read is late enough to have seen a write of `secret` at `time`. The Secret can show more than that
+    /// time does.
+    fn has_seen(&self, time: i64, secret: &Timeline) -> bool {
         let is_born_after_last_write =
-            self.pod_birth.is_some_and(|birth| secret.version.parse().is_ok_and(|last: u64| last < birth));
-        if is_born_after_last_write {
-            return true;
-        }
-
+            self.pod.birth.is_some_and(|birth| secret.version.parse().is_ok_and(|last: u64| last < birth));
         // The kubelet waits for the creation of a Secret that the pod requires.
-        let awaited = self.required && time == secret.created;
-        let together = time == self.pod_created;
-        let margin = match self.volume_lag {
-            _ if time < self.pod_created || (awaited && together) => 0,
-            Some(lag) => lag,
-            None if awaited || together => ROUNDING,
-            None => START_MARGIN,
-        };
-        time.saturating_add(margin) <= self.at
+        let was_awaited = time == secret.created
+            && (time == self.pod.created || self.volume_lag.is_none() && time + ROUNDING <= self.at)
+            && self.usage.required().is_some();
+        self.follows(time) || is_born_after_last_write || was_awaited
     }
 
     /// Whether the pod seems to have waited for the Secret in order to mount it.
     fn waited_for(&self, secret: &Timeline) -> bool {
-        self.required && self.volume_lag.is_some() && Some(secret.created) < self.pod_started
+        self.volume_lag.is_some()
+            && Some(secret.created) < self.pod.first_started
+            && self.usage.required().is_some()
     }
 
     /// The verdict on a key that was read once, when the container started.
@@ -68,15 +41,16 @@ impl Read {
         // Each period is a time in which the key had one value, newest first. `changed` is the start of the newest.
         let Some((changed, periods)) = dated(key, secret) else { return undated(key, secret) };
         let evidence = periods[0].evidence;
-        if self.follows(changed, secret) {
+        if self.has_seen(changed, secret) {
             return Finding::certain(State::Current, evidence, "its keys have not changed since it started");
         }
 
         // Find the earlier period that the read clearly falls into. Each pair is a period and the one before it.
         let held = periods.windows(2).find(|pair| {
-            let margin = if pair[1].current { ROUNDING } else { 1 };
-            pair[0].since.is_some_and(|end| self.at + margin <= end)
-                && pair[1].since.is_some_and(|start| self.follows(start, secret))
+            // A value that has come back is certain only if the process cannot have read the one between.
+            let last = if pair[1].current { *self.times().end() } else { self.at };
+            pair[0].since.is_some_and(|end| last < end)
+                && pair[1].since.is_some_and(|start| self.has_seen(start, secret))
         });
 
         // The messages name the last change as precisely as the evidence allows.
@@ -112,11 +86,9 @@ impl Read {
     /// The verdict on a key that the kubelet keeps up to date. `self.at` is the present.
     pub(super) fn following(&self, key: &str, secret: &Timeline) -> Finding {
         let Some((changed, periods)) = dated(key, secret) else { return undated(key, secret) };
-        // With an unlimited lag, only a pod that is younger than the change counts as having seen it.
-        let with_unlimited_lag = Self { volume_lag: Some(i64::MAX), ..*self };
-        if with_unlimited_lag.follows(changed, secret) {
+        if self.without_updates().has_seen(changed, secret) {
             Finding::certain(State::Current, periods[0].evidence, "the pod was created after the last change")
-        } else if self.follows(changed, secret) {
+        } else if self.has_seen(changed, secret) {
             Finding::likely(
                 State::Current,
                 Evidence::SyncPeriod,

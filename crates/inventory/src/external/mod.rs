@@ -185,6 +185,11 @@ impl External {
         Some((target, Self { object: reference, store, source, merges, rereads_files, checked, unpinned }))
     }
 
+    /// Whether a Secret has `writers`, and each declares that programs read its mounted files again.
+    pub fn all_reread_files(writers: &[Self]) -> bool {
+        !writers.is_empty() && writers.iter().all(|it| it.rereads_files)
+    }
+
     pub fn is_overdue(&self, now: Timestamp) -> bool {
         compare::is_overdue(&self.checked, now)
     }

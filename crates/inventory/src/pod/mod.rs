@@ -53,6 +53,10 @@ pub struct Pod {
     pub uses: Vec<Use>,
     /// The Secrets whose new values its workload does not need, according to an annotation.
     pub ignored_secrets: Vec<String>,
+    /// Whether its own annotation or its workload's declares that its programs read their mounted files again.
+    pub rereads_files: bool,
+    /// Whether it has the mark of a restarter that creates pods within the second of a change.
+    pub(crate) has_restarter: bool,
     report: Option<Report>,
 }
 
@@ -119,6 +123,8 @@ impl Pod {
             containers,
             uses,
             ignored_secrets: Vec::new(),
+            rereads_files: object.rereads_files(),
+            has_restarter: has_restarter(object, &spec),
             report: report.and_then(|text| serde_json::from_str(text).ok()),
         }
     }
@@ -181,6 +187,13 @@ impl Pod {
             _ => false,
         })
     }
+}
+
+/// Whether Reloader or Wave has written a hash of the pod's Secrets or ConfigMaps into its template.
+fn has_restarter(pod: &Object, spec: &PodSpec<'_>) -> bool {
+    let annotations = ["reloader.stakater.com/last-reloaded-from", "wave.pusher.com/config-hash"];
+    annotations.iter().any(|name| !pod.metadata.annotations[name].is_null())
+        || spec.containers.iter().flat_map(|it| &it.env).any(|it| it.name.starts_with("STAKATER_"))
 }
 
 /// The earliest known time by which the pod's volumes were mounted. The kubelet mounts them all before it creates

@@ -58,6 +58,8 @@ impl Pod {
             containers: vec![(CONTAINER.to_owned(), run)],
             uses: uses::of_kinds(&PodSpec::of(&pod_spec(&held)), &[InputKind::Secret], &|_| Some(run)),
             ignored_secrets: Vec::new(),
+            rereads_files: false,
+            has_restarter: false,
             report: Some(Report { consumers: held.iter().map(consumer).collect() }),
         })
     }

@@ -9,7 +9,7 @@ use std::hash::RandomState;
 use std::time::Duration;
 
 use coffer_model::ObjectRef;
-use coffer_model::annotations::rotation::COMPANION_TYPE;
+use coffer_model::annotations::rotation::{self, COMPANION_TYPE};
 use coffer_model::annotations::{is_internal, key_changes};
 use coffer_model::json::members;
 use coffer_providers::contract::SecretMap;
@@ -307,6 +307,11 @@ impl Secret {
         is_internal(self.metadata.labels.as_ref())
     }
 
+    /// Whether its annotation declares that every program reads its mounted files again.
+    pub fn rereads_files(&self) -> bool {
+        self.metadata.annotations.as_ref().is_some_and(rotation::rereads_files)
+    }
+
     pub fn is_companion(&self) -> bool {
         self.secret_type == COMPANION_TYPE
     }
@@ -425,6 +430,8 @@ pub struct Timeline {
     pub created: i64,
     pub immutable: bool,
     pub labels: BTreeMap<String, String>,
+    /// Whether its annotation declares that every program reads its mounted files again.
+    pub rereads_files: bool,
     pub version: String,
     pub keys: BTreeSet<String>,
     /// Whether the data was not read, so that `keys` may be incomplete.
@@ -455,6 +462,7 @@ impl Timeline {
             created: secret.created(),
             immutable: secret.immutable == Some(true),
             labels: secret.metadata.labels.clone().unwrap_or_default(),
+            rereads_files: secret.rereads_files(),
             version: secret.version().to_owned(),
             keys: secret.data.keys().cloned().collect(),
             metadata_only: false,

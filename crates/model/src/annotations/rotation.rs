@@ -31,8 +31,8 @@ pub const KEEP_FOR: &str = "coffer.dev/keep-for";
 pub const PAUSED: &str = "coffer.dev/paused";
 /// On an ExternalSecret: the share of a credential's lifetime after which it is replaced, such as `67%`.
 pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
-/// On an ExternalSecret, with the value "true": declares that all consumers reload mounted files, so that pods which
-/// only mount the Secret need no restart.
+/// On an ExternalSecret, a Secret, a ConfigMap or a workload, with the value "true": declares that its programs reload
+/// mounted files, so that pods which only mount a Secret need no restart.
 pub(crate) const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 /// An item that begins with `?` names a holder or a credential that the request could not cover. The operator ignores it.
@@ -63,7 +63,7 @@ pub fn companion(name: &str) -> String {
     }
 }
 
-/// Whether the annotations of an ExternalSecret say that every program reads its mounted files again.
+/// Whether the annotations of an object say that every program reads its mounted files again.
 pub fn rereads_files(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get(FILES_REREAD).is_some_and(|value| value == "true")
 }

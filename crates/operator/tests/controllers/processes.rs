@@ -130,6 +130,10 @@ async fn a_pod_that_a_restarter_creates_right_after_a_refresh_holds_only_the_new
             world.settle().await;
             if request == "1" {
                 start_pod(&world, ("ns", "web"), "es", usage);
+                world.api.edit(PODS, "ns", "web", |pod| {
+                    pod["metadata"]["annotations"] =
+                        json!({"reloader.stakater.com/last-reloaded-from": "{}"});
+                });
                 world.pass(seconds(1)).await;
                 start_container(&world, ("ns", "web"));
             }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_inventory::consumers::reads::{START_MARGIN, volume_lag};
 use coffer_lang::label_selector::LabelSelector;
 use coffer_resolver::TrustedNamespaces;
 use coffer_runtime::api::{Api, ApiError};
@@ -33,7 +34,6 @@ use crate::decision::{Decision, Status, Wait};
 use crate::engine::{Engine, Round};
 use crate::observe::Snapshot;
 use crate::options::{Options, PROBATION};
-use crate::reads::VOLUME_LAG;
 use crate::record::Record;
 
 /// The time until a namespace is reconciled again while a rollout in it is making progress.
@@ -292,7 +292,7 @@ impl Restarter {
                 Ok(round) => {
                     self.round_outages.succeeded(namespace);
                     self.notices.publish(snapshot, &round, engine.store.refusal(namespace));
-                    if let Some(pause) = next_round(snapshot, &round) {
+                    if let Some(pause) = next_round(snapshot, &round, &self.options) {
                         self.schedule(namespace, pause);
                     }
                     if engine.plans.get(namespace).map(|it| &it.record) != before.as_ref() {
@@ -333,7 +333,7 @@ impl Restarter {
 }
 
 /// The time until the namespace has to be reconciled again, or `None` if only a watch event can make that necessary.
-fn next_round(snapshot: &Snapshot<'_>, round: &Round) -> Option<Duration> {
+fn next_round(snapshot: &Snapshot<'_>, round: &Round, options: &Options) -> Option<Duration> {
     let pauses = round.plan.decisions.iter().filter_map(|it| match &it.status {
         Status::Idle => None,
         status if status.is_moving() => Some(POLL),
@@ -345,9 +345,9 @@ fn next_round(snapshot: &Snapshot<'_>, round: &Round) -> Option<Duration> {
     });
 
     // A container that was starting during a change may turn out to be stale.
+    let lag = volume_lag(options.kubelet_sync_period).max(START_MARGIN);
     let mut reads = snapshot.members.iter().flat_map(|it| &it.reads);
-    let is_unsettled =
-        reads.any(|it| it.lacks() && !it.is_kept && snapshot.now < it.present.since + VOLUME_LAG);
+    let is_unsettled = reads.any(|it| it.lacks() && !it.is_kept && snapshot.now < it.present.since + lag);
     let is_running = round.plan.record.attempts.iter().any(|it| it.is_running());
     let needs_retry = round.is_unfinished || is_unsettled || is_running;
     pauses.chain(needs_retry.then_some(RETRY)).chain(round.plan.hurry()).min()

@@ -225,13 +225,13 @@ impl Restarter {
     /// Pairs each workload with its pods, and marks the Secrets and ConfigMaps whose changes restart it. Only a change
     /// that the record shows makes a pod stale.
     pub(super) fn select<'a>(&self, observed: &'a Observation) -> Snapshot<'a> {
-        let mut snapshot = observed.snapshot();
+        let mut snapshot = observed.snapshot(self.options.kubelet_sync_period);
         for member in &mut snapshot.members {
             for input in observed.record.inputs.keys() {
                 let choice =
                     self.choice(member.controller, input, observed.contents.get(input).map(|it| it.marks));
                 // Workloads are annotated for Reloader because they do not read their files again.
-                let rereads_files = choice == Choice::Unstated && !self.options.files_read_once;
+                let rereads_files = choice == Choice::Unstated && !self.options.file_reads.is_once();
                 if choice != Choice::Excluded && observed.contents.contains_key(input) {
                     member.select(input, |it| it.lacks() && !(it.is_updated && rereads_files));
                 }

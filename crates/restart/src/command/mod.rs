@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::Evaluator;
+use coffer_inventory::consumers::settings::FileReads;
+use coffer_inventory::external::External;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::list::{self, SearchResult};
 use coffer_inventory::object::Object;
-use coffer_inventory::secret::Subject;
+use coffer_inventory::pod::Pod;
+use coffer_inventory::pod::uses::UseKind;
+use coffer_inventory::secret::{Secret, Subject};
 use coffer_inventory::target::Target;
 use coffer_inventory::verdict::Verdict;
 use coffer_inventory::{kinds, text};
@@ -22,6 +26,7 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, PODS};
 use coffer_types::time::Timestamp;
 use futures::future::BoxFuture;
 use kube::{Client, Error};
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use self::tally::{Findings, Tally};
@@ -152,7 +157,7 @@ pub fn roll<'a>(
     progress: &'a mut (dyn FnMut(&str) + Send),
 ) -> BoxFuture<'a, Result<Reports, Error>> {
     Box::pin(async move {
-        let command = Command { client, request, options };
+        let command = Command { client, request, options, reread: Mutex::default() };
         match command.scope().await {
             Ok((scope, absent)) => command.run(scope, &absent, progress).await,
             Err(problem) => Ok(Reports::refusal(&request.namespace, problem)),
@@ -164,6 +169,8 @@ struct Command<'a> {
     client: &'a Client,
     request: &'a Request,
     options: &'a Options,
+    /// For each namespace whose ExternalSecrets were listed, the Secrets whose files they declare to be read again.
+    reread: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
 /// The Secrets and ConfigMaps for which a command restarts workloads, by namespace.
@@ -378,12 +385,36 @@ impl Command<'_> {
                 if let (Some(secret), Some(timeline)) = (secret, timeline) {
                     observed.note(input, Arc::new(Content::new(secret)), earlier, now);
                     observed.record.date(secret, timeline);
+                    timeline.rereads_files =
+                        timeline.rereads_files || self.is_reread(secret, &observed.inventory).await;
                 }
             }
             observed.complete(self.client, inputs).await?;
             all.push(Evidence { observed, subjects, unsynced });
         }
         Ok(all)
+    }
+
+    /// Whether the ExternalSecrets that write `secret` declare that programs read its mounted files again. They are
+    /// listed once, and only if that matters. Without that list, the programs are restarted.
+    async fn is_reread(&self, secret: &Secret, inventory: &Inventory) -> bool {
+        let key = secret.key();
+        let is_mounted =
+            |pod: &&Pod| pod.uses_of(InputKind::Secret, &key.name).iter().any(|it| it.kind == UseKind::File);
+        let matters = self.options.file_reads == FileReads::Once && secret.kind == InputKind::Secret;
+        if !(matters && inventory.users(&key).iter().any(is_mounted)) {
+            return false;
+        }
+        if let Some(names) = self.reread.lock().get(&key.namespace) {
+            return names.contains(&key.name);
+        }
+
+        let lists = [(kinds::EXTERNAL_SECRETS, None)];
+        let listed =
+            Inventory::read_lists(self.client, &*self.options.clock, &key.namespace, &lists, &[]).await;
+        let targets = listed.unwrap_or_default().externals.into_iter();
+        let names = targets.filter(|(_, writers)| External::all_reread_files(writers)).map(|(it, _)| it.name);
+        self.reread.lock().entry(key.namespace).or_insert_with(|| names.collect()).contains(&key.name)
     }
 
     /// Describes each ExternalSecret of the request that is not ready in `namespace`.
@@ -456,7 +487,7 @@ impl Command<'_> {
             holders.extend(evaluator.all(self.client, secret.as_ref()).await);
         }
 
-        let mut snapshot = observed.snapshot();
+        let mut snapshot = observed.snapshot(self.options.kubelet_sync_period);
         for member in snapshot.members.iter_mut().filter(|it| self.selects(inventory, &it.controller.object))
         {
             let controller = member.controller;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_inventory::consumers::timing::START_MARGIN;
+use coffer_inventory::consumers::reads::START_MARGIN;
 use coffer_inventory::pod::RESTARTED_AT;
 use coffer_inventory::text::time;
 use coffer_inventory::workload::RESTART_ANNOTATION;

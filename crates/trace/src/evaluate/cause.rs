@@ -44,6 +44,8 @@ pub(super) enum Cause<'a> {
     /// It is unknown which value some pods have, or a key that they require is missing.
     Use(Uses<'a>),
     StaleUse(Uses<'a>, Replacement<'a>),
+    /// Some pods have the current value in a file, but their programs have started before it was there.
+    FileUpdated(Uses<'a>),
     /// Some pods of one workload do not work.
     Unhealthy {
         first: &'a Holder<'a>,
@@ -181,6 +183,7 @@ impl Cause<'_> {
         match self {
             Self::StuckChange(_) => FindingKind::StuckChange,
             Self::StaleUse(..) => FindingKind::OldValue,
+            Self::FileUpdated(_) => FindingKind::FileUpdated,
             Self::Expiry(finding) => finding.kind.clone(),
             Self::Object(_, ObjectCause::Departed) => FindingKind::Departed,
             Self::Copy(copy) => FindingKind::Copy(copy.traced()),
@@ -213,6 +216,12 @@ impl fmt::Display for Cause<'_> {
             // It is unknown which value some pods have, or a key that they require is missing.
             Self::Use(uses) => write!(out, "{uses}: {}", uses.first.consumer.message),
             Self::StaleUse(uses, replacement) => replacement.describe(*uses, out),
+            Self::FileUpdated(uses) => write!(
+                out,
+                "{uses} may still use an older value, unless it reads the file again, which \
+                 coffer.dev/files-reread declares: {}",
+                uses.first.consumer.message
+            ),
             Self::Unhealthy { first: Holder { pod, consumer, .. }, pods } => {
                 if pod.workload.kind == PODS.kind {
                     write!(out, "pod {}", consumer.pod)?;

@@ -1,6 +1,6 @@
 //! What a person has to do about a listed Secret. Pure.
 
-use coffer_inventory::external::External;
+use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::{kinds, text};
 use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
@@ -60,6 +60,8 @@ pub enum ProblemKind {
     /// The evidence does not show whether the value is current.
     #[default]
     Unverified,
+    /// A program has started before its mounted file was updated, and may not have read it again.
+    FileUpdated,
     /// A certificate expires soon.
     Expiring,
 }
@@ -80,6 +82,7 @@ impl ProblemKind {
             Self::Stale => "stale",
             Self::PossiblyStale => "possibly stale",
             Self::Unverified => "unverified",
+            Self::FileUpdated => "file updated",
             Self::Expiring => "expiring",
         }
     }
@@ -93,7 +96,7 @@ impl Problem {
             standing: match kind {
                 ProblemKind::PossiblyStale => Standing::PossiblyStale,
                 ProblemKind::Unverified => Standing::Unknown,
-                ProblemKind::Expiring => Standing::Current,
+                ProblemKind::FileUpdated | ProblemKind::Expiring => Standing::Current,
                 _ => Standing::Stale,
             },
             object: subject.map(ToString::to_string).unwrap_or_default(),
@@ -106,19 +109,13 @@ impl Problem {
 
     /// Sets `fix` to the command that fixes or examines the problem. A restart is advised only with `may_restart`,
     /// since it could otherwise spread a bad value or disturb another restart.
-    pub(crate) fn advise(
-        &mut self,
-        key: &ObjectKey,
-        writers: &[External],
-        may_restart: bool,
-        options: &Options,
-    ) {
+    pub(crate) fn advise(&mut self, key: &ObjectKey, may_restart: bool, options: &Options) {
         let secret = format!("secret/{}", key.name);
         let (kind, name) = self.subject.as_ref().map_or(("", ""), |it| (&*it.kind, &*it.name));
         let is_restartable = kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == kind);
 
         let mut arguments = vec![secret.as_str()];
-        if options.are_files_read_once(writers) {
+        if options.file_reads == FileReads::OnceDespiteAnnotations {
             arguments.push("--files-read-once");
         }
         if options.verify {
@@ -133,7 +130,9 @@ impl Problem {
             }
             ProblemKind::SyncFailed if kind == kinds::EXTERNAL_SECRETS.kind => command("coffer check", &[]),
             ProblemKind::SyncFailed => command("kubectl describe", &[&self.object]),
-            ProblemKind::Stale if may_restart && is_restartable => command("coffer restart", &arguments),
+            ProblemKind::Stale | ProblemKind::FileUpdated if may_restart && is_restartable => {
+                command("coffer restart", &arguments)
+            }
             ProblemKind::Stale | ProblemKind::PossiblyStale => command("coffer trace", &arguments),
             _ => command("coffer trace", &[&secret]),
         };

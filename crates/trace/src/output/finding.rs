@@ -56,6 +56,8 @@ pub enum FindingKind {
     StuckChange,
     /// A pod holds an older value, or may.
     OldValue,
+    /// A program has started before its mounted file was updated.
+    FileUpdated,
     /// The certificate is about to expire.
     ExpiringCertificate,
     /// The certificate has expired.

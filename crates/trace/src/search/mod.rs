@@ -44,8 +44,8 @@
 //! # The operator's rotations
 //!
 //! They search in [`mode::Mode::Wait`], with the old values from the companion Secret. They read no container and no
-//! external store, and ignore no copy. They assume that a program reads a mounted file only when it starts, unless the
-//! ExternalSecret has `coffer.dev/files-reread`. Their acknowledgements come from the Secret's annotation
+//! external store, and ignore no copy. They assume that a program reads a mounted file only when it starts, unless
+//! `coffer.dev/files-reread` says otherwise. Their acknowledgements come from the Secret's annotation
 //! `coffer.dev/acknowledged-holders` and from the operator's flag. In an isolated namespace, an object elsewhere counts
 //! as a copy only if it is a declared one, or has a whole, long value (see `copies::isolation`).
 

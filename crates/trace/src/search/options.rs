@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_http::{Proxies, SystemNetwork};
-use coffer_inventory::consumers::settings::{ContentObserver, KUBELET_SYNC_PERIOD, Settings};
-use coffer_inventory::external::External;
+use coffer_inventory::consumers::settings::{ContentObserver, FileReads, KUBELET_SYNC_PERIOD, Settings};
 use coffer_inventory::recent::RecentReads;
 use coffer_inventory::text;
 use coffer_providers::contract::{Ambient, StaticEnvironment};
@@ -28,17 +27,6 @@ pub(crate) type Departed = BTreeMap<ObjectKey, BTreeSet<String>>;
 
 /// A callback that receives the number of Secrets that are done, and their total number.
 pub type ProgressListener = Arc<dyn Fn(u64, u64) + Send + Sync>;
-
-/// When programs are assumed to read their mounted files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FileReads {
-    /// They read a file again after the kubelet has updated it.
-    Repeated,
-    /// They read it only when they start.
-    Once,
-    /// They read it only when they start, unless each ExternalSecret that writes it has `coffer.dev/files-reread`.
-    AsAnnotated,
-}
 
 /// The settings of a trace.
 #[derive(Clone)]
@@ -126,7 +114,7 @@ impl Options {
             acknowledged: Vec::new(),
             annotation_passes_old_values: false,
             ignored_copies: Vec::new(),
-            file_reads: FileReads::Repeated,
+            file_reads: FileReads::Unknown,
             probation: Duration::ZERO,
             awaited: Vec::new(),
             kubelet_sync_period: KUBELET_SYNC_PERIOD,
@@ -161,21 +149,12 @@ impl Options {
         text::command(program, &self.connection_flags, namespace, arguments)
     }
 
-    /// Whether the files of an object with these `writers` are assumed to be read only at a program's start.
-    pub(crate) fn are_files_read_once(&self, writers: &[External]) -> bool {
-        match self.file_reads {
-            FileReads::Repeated => false,
-            FileReads::Once => true,
-            FileReads::AsAnnotated => writers.is_empty() || writers.iter().any(|it| !it.rereads_files),
-        }
-    }
-
-    /// The part of these options that decides which value a pod holds of an object with these `writers`.
-    pub(crate) fn for_consumers(&self, writers: &[External]) -> Settings<'_> {
+    /// The part of these options that decides which value a pod holds.
+    pub(crate) fn for_consumers(&self) -> Settings<'_> {
         Settings {
             clock: &*self.clock,
             verify: self.verify,
-            files_read_once: self.are_files_read_once(writers),
+            file_reads: self.file_reads,
             kubelet_sync_period: self.kubelet_sync_period,
             awaited: &self.awaited,
             node_caches: &self.copies.node_caches,
@@ -187,7 +166,7 @@ impl Options {
     pub fn for_restarts(&self) -> coffer_restart::Options {
         let mut options = coffer_restart::Options::new(self.clock.clone());
         options.verify = self.verify;
-        options.files_read_once = self.are_files_read_once(&[]);
+        options.file_reads = self.file_reads;
         options.kubelet_sync_period = self.kubelet_sync_period;
         options.awaited.clone_from(&self.awaited);
         options.is_rotation = self.rotation_start.is_some();

@@ -15,8 +15,8 @@
 //! | any that requires a key which the Secret lacks | never |
 //!
 //! A pod with the current value also holds while it crashes or is not ready, because the new value may be the cause.
-//! A rotation makes two exceptions: a workload that was failing before it began, and, once the new value has passed a
-//! login check, a pod that has no node or no image, or that belongs to a Job and has not failed.
+//! A rotation makes three exceptions: a pod that takes none of its keys, a workload that was failing before it began,
+//! and, once the new value has passed a login check, a pod that has no node or no image, or that belongs to a Job and has not failed.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +28,9 @@ use coffer_inventory::verdict::Evidence;
 use kube::Client;
 
 use super::options::Options;
+
+/// Seconds by which the start of a rotation may follow the API server's time of its write.
+const MAX_SKEW: i64 = 300;
 
 /// The evaluation of the pods of one Secret or ConfigMap.
 pub(crate) struct PodSearch<'a, 's> {
@@ -58,7 +61,7 @@ impl<'a> PodSearch<'a, '_> {
             options.copies.node_caches.note(subject, inventory);
         }
 
-        let settings = options.for_consumers(inventory.writers_of(subject));
+        let settings = options.for_consumers();
         let mut evaluator = Evaluator::of(subject.kind, inventory, settings, &subject.key, timeline);
         evaluator.unreadable = subject.unreadable;
         let is_dispensable = evaluator.is_dispensable(referrers);
@@ -78,11 +81,26 @@ impl<'a> PodSearch<'a, '_> {
         let was_broken = self.broken.contains(&usage.pod.workload.to_string());
 
         let usage = usage.with_mark(self.inventory);
-        if was_broken || is_bystander {
+        if was_broken || is_bystander || self.is_outside_rotation(&usage) {
             usage
         } else {
             usage.with_health(self.inventory, self.options.probation)
         }
+    }
+
+    /// Whether a rotation has changed none of the keys of `usage`, such as `host`. The pod then never had the old
+    /// credential, and cannot fail with the new one.
+    fn is_outside_rotation(&self, usage: &Holder<'_>) -> bool {
+        let (Some(start), Some(timeline)) = (self.options.rotation_start, self.timeline) else {
+            return false;
+        };
+        let keys = &usage.consumer.keys;
+        let is_earlier = |time: i64| {
+            let margin = if time <= timeline.created { 0 } else { MAX_SKEW };
+            Some(time) < timeline.last_change() && time + margin < start.as_second()
+        };
+        let earlier = timeline.changes().filter(|(key, time)| keys.contains(key) && is_earlier(*time));
+        !keys.is_empty() && earlier.count() == keys.len()
     }
 
     /// Describes what could not be checked because only times show which value a pod has.

@@ -183,8 +183,9 @@ impl<'a> Diagram<'a> {
     fn value(&self, consumer: &Consumer) -> Badge {
         match consumer.state {
             State::Missing => Tone::Stale.badge("missing"),
-            State::Current if consumer.is_unhealthy() => Tone::Current.badge("current"),
+            State::Current | State::FileUpdated if consumer.is_unhealthy() => Tone::Current.badge("current"),
             State::Current => Tone::Current.badge(consumer.label()),
+            State::FileUpdated => Tone::Warning.badge(consumer.label()),
             _ if self.0.is_updating(consumer) => Standing::InProgress.into(),
             State::Unknown | State::Silent => Standing::Unknown.into(),
             State::Stale if !consumer.certain => Standing::PossiblyStale.into(),

@@ -22,7 +22,8 @@ pub(crate) fn of(row: &ListedSecret) -> Json {
     // The changes have their own card, and a finding can already name the object of a problem.
     let findings = row.findings.iter().filter(|it| it.kind != FindingKind::StuckChange);
     let findings = findings.map(|it| {
-        json!({"text": it.message, "tone": (it.kind == FindingKind::ExpiringCertificate).then_some(Tone::Warning)})
+        let is_warning = matches!(it.kind, FindingKind::ExpiringCertificate | FindingKind::FileUpdated);
+        json!({"text": it.message, "tone": is_warning.then_some(Tone::Warning)})
     });
     let is_named = |problem: &Problem| {
         let mut findings = row.findings.iter();
@@ -81,7 +82,8 @@ fn pods_by_tone(row: &ListedSecret) -> Vec<(Tone, usize)> {
     let doubt = if row.standing == Standing::InProgress { Tone::InProgress } else { Tone::Unknown };
     let explained = row.possibly_stale_pods + row.restarting_pods + row.failing_pods;
     let segments = [
-        (Tone::Current, row.pods - row.stale_pods - row.unknown_pods),
+        (Tone::Current, row.pods - row.stale_pods - row.unknown_pods - row.file_updated_pods),
+        (Tone::Warning, row.file_updated_pods),
         (Tone::InProgress, row.restarting_pods + row.updating_pods),
         (doubt, row.unknown_pods - row.updating_pods + row.possibly_stale_pods),
         (Tone::Behind, row.stale_pods.saturating_sub(explained)),

@@ -73,6 +73,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     config.metrics = process.metrics.clone();
     // Automatic restarts run only in the replica that leads.
     config.leader_task = restarts.map(|restarts| {
+        let restarts = restarts.with_kubelet_sync_period(flags.rotations.rotation_kubelet_sync_period);
         restarts.trusting(&config.trusted_namespaces).task(client.clone(), config.metrics.clone())
     });
     config.rotations = holders::rotations(

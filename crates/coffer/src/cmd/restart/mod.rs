@@ -3,6 +3,7 @@
 pub(crate) mod flags;
 pub(crate) mod output;
 
+use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::target::{self, Target};
 use coffer_inventory::verdict::Verdict;
@@ -39,7 +40,11 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     };
     let server = client::connect(global).await?;
     let client = &server.client;
-    let options = trace::options(global, &flags.consumers);
+    let mut options = trace::options(global, &flags.consumers);
+    // Without a name, every certificate that was ever renewed would restart its pods.
+    if options.file_reads == FileReads::Unknown {
+        options.file_reads = if targets.is_empty() { FileReads::Repeated } else { FileReads::Once };
+    }
     let inputs = Course::start(client, client.default_namespace(), &targets).await.map(|it| it.inputs());
     request.inputs = (!targets.is_empty()).then_some(inputs.map_err(|error| trace::failed(&server, &error))?);
     request.external_secrets =

@@ -5,7 +5,9 @@ pub(crate) mod flags;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use coffer_inventory::consumers::settings::KUBELET_SYNC_PERIOD;
 use coffer_operator::LeaderTask;
 use coffer_resolver::TrustedNamespaces;
 use coffer_restart::Options;
@@ -86,6 +88,7 @@ fn watches_are_current(registry: &Registry) -> bool {
 pub(super) struct Restarts {
     clock: Arc<dyn Clock>,
     settings: Settings,
+    kubelet_sync_period: Duration,
     webhook: Option<Arc<Webhook>>,
 }
 
@@ -111,7 +114,12 @@ impl Restarts {
 
         let webhook = flags.restart_alert_url_file.clone();
         let webhook = webhook.map(|file| Webhook::new(file, flags.restart_alert_format, clock.clone()));
-        Ok(Self { webhook: webhook.transpose()?.map(Arc::new), clock, settings })
+        Ok(Self {
+            webhook: webhook.transpose()?.map(Arc::new),
+            clock,
+            settings,
+            kubelet_sync_period: KUBELET_SYNC_PERIOD,
+        })
     }
 
     pub(super) fn trusting(mut self, namespaces: &TrustedNamespaces) -> Self {
@@ -119,12 +127,18 @@ impl Restarts {
         self
     }
 
+    pub(super) fn with_kubelet_sync_period(self, kubelet_sync_period: Duration) -> Self {
+        Self { kubelet_sync_period, ..self }
+    }
+
     /// Returns the task that runs the restart controller and its alerts while this process leads.
     pub(super) fn task(self, client: Client, metrics: Arc<Registry>) -> LeaderTask {
         Arc::new(move |stop| {
             let (listener, sender) = self.webhook.clone().map(|it| it.channel(&metrics)).unzip();
             let settings = Settings { metrics: metrics.clone(), listener, ..self.settings.clone() };
-            let controller = automatic::run(client.clone(), Options::new(self.clock.clone()), settings, stop);
+            let options =
+                Options { kubelet_sync_period: self.kubelet_sync_period, ..Options::new(self.clock.clone()) };
+            let controller = automatic::run(client.clone(), options, settings, stop);
             match sender {
                 Some(sender) => sender.run_alongside(controller).boxed(),
                 None => controller,

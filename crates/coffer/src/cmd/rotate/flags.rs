@@ -103,7 +103,7 @@ pub(crate) struct RetireFlags {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration)]
     pub(crate) rotation_settling_time: Duration,
 
-    /// The kubelets' syncFrequency; with coffer.dev/files-reread, files count as current after twice this time
+    /// The kubelets' syncFrequency; revocations and restarts assume that mounted files lag by up to twice this time
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
     pub(crate) rotation_kubelet_sync_period: Duration,
 

@@ -137,7 +137,7 @@ pub(crate) struct ConsumerFlags {
 /// The assumptions about consumers that are not verified.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct InferenceFlags {
-    /// Assume that programs read mounted files only when they start
+    /// Assume that programs read mounted files only when they start, even with coffer.dev/files-reread
     #[arg(long, help_heading = "Consumers")]
     pub(crate) files_read_once: bool,
 

@@ -9,12 +9,13 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
+use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::target;
 use coffer_keys::inspect::{Explained, Opened};
 use coffer_providers::contract::Ambient;
 use coffer_trace::wait::{self, Progress};
-use coffer_trace::{AtRest, Course, FileReads, Options, Value, ValueSearch, csi, gather};
+use coffer_trace::{AtRest, Course, Options, Value, ValueSearch, csi, gather};
 use coffer_types::SecretBytes;
 use coffer_types::terminal::printable;
 
@@ -57,8 +58,8 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     // A wait precedes a revocation, so the pods of copies count too, and the named Secrets (`awaited`) have to exist.
     if flags.wait {
         options.follow_copies = true;
-        if !flags.files_reread && options.file_reads == FileReads::Repeated {
-            options.file_reads = FileReads::AsAnnotated;
+        if options.file_reads == FileReads::Unknown {
+            options.file_reads = if flags.files_reread { FileReads::Repeated } else { FileReads::Once };
         }
         options.probation = coffer_inventory::pod::health::PROBATION;
         let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
@@ -204,7 +205,8 @@ pub(super) fn with_source(mut options: Options, flags: &SourceFlags) -> Options 
 /// The options of a trace that reads no container and no external store.
 pub(super) fn inferring(global: &Global, flags: &InferenceFlags) -> Options {
     let mut options = global.trace_options();
-    options.file_reads = if flags.files_read_once { FileReads::Once } else { FileReads::Repeated };
+    options.file_reads =
+        if flags.files_read_once { FileReads::OnceDespiteAnnotations } else { FileReads::Unknown };
     options.kubelet_sync_period = flags.kubelet_sync_period;
     options
 }

@@ -180,7 +180,7 @@ pub(super) fn only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing(ns
     ns.rotate(NEW);
     for user in [ns, &reader] {
         assert_eq!(
-            user.actions("secret/db --dry-run --files-read-once", 0),
+            user.actions("secret/db --dry-run", 0),
             ["Deployment/a wouldRestart", "Deployment/b notNeeded", "Deployment/files wouldRestart"]
         );
     }
@@ -189,6 +189,7 @@ pub(super) fn only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing(ns
     // A new annotation would raise the generation too.
     assert!(items(&ns.get("deployments")["items"]).all(|it| it["metadata"]["generation"] == 1));
 
+    ns.patch("deployments/files", &json!({"metadata": {"annotations": {"coffer.dev/files-reread": "true"}}}));
     assert_eq!(
         ns.actions("secret/db", 0),
         ["Deployment/a restarted", "Deployment/b notNeeded", "Deployment/files notNeeded"]

@@ -100,8 +100,13 @@ pub(super) fn a_wait_assumes_that_files_are_read_once_unless_they_are_declared_r
 
     let flags = "--kubelet-sync-period=1s --skip-source";
     ns.expect(&format!("trace db --wait --files-reread {flags}"), 0, &["presumed current"]);
-    let waiting =
-        ns.wait(&format!("db {flags}"), "coffer restart -n mounted secret/db --files-read-once --wait");
+    let warning =
+        ["file updated", "may still use an older value", "coffer restart -n mounted secret/db --wait"];
+    ns.expect(&format!("trace db {flags}"), 0, &warning);
+    ns.expect("trace --all --kubelet-sync-period=1s", 0, &["file updated", "Deployment/web"]);
+    ns.expect("restart secret/db --dry-run", 0, &["would restart"]);
+    ns.expect("restart --dry-run --kubelet-sync-period=1s", 0, &["not needed"]);
+    let waiting = ns.wait(&format!("db {flags}"), "coffer restart -n mounted secret/db --wait");
 
     let metadata = json!({"name": "db", "annotations": {"coffer.dev/files-reread": "true"}});
     let spec = json!({"refreshPolicy": "CreatedOnce", "secretStoreRef": {"name": "s"},
@@ -109,6 +114,10 @@ pub(super) fn a_wait_assumes_that_files_are_read_once_unless_they_are_declared_r
     ns.apply(&json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": metadata, "spec": spec}));
     ns.status("externalsecret/db", json!({"conditions": [{"type": "Ready", "status": "True"}]}));
     waiting.passes();
+
+    assert_eq!(ns.json(&format!("trace db {flags}"), 0)["consumers"][0]["state"], "current");
+    ns.expect("restart secret/db --dry-run --kubelet-sync-period=1s", 0, &["not needed"]);
+    ns.expect("restart secret/db --dry-run --files-read-once", 0, &["would restart"]);
 }
 
 pub(super) fn a_key_that_a_later_source_overrides_is_unused(ns: &Namespace<'_>) {

@@ -126,6 +126,7 @@ fn gauges(listing: &Value) -> Series {
             ("unready", number("unreadyPods")),
             ("unknown", number("unknownPods") - number("unreadyPods") - number("updatingPods")),
             ("inProgress", number("updatingPods")),
+            ("fileUpdated", number("fileUpdatedPods")),
         ] {
             totals.push(("consumers", format!(",state={state}"), pods));
             details.push(("consumers", format!(",state={state}"), pods));

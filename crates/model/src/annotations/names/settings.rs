@@ -140,10 +140,10 @@ pub(super) const SETTINGS: &[Name] = &[
     },
     Name {
         name: FILES_REREAD,
-        kinds: &[Kind::ExternalSecret],
+        kinds: &[Kind::ExternalSecret, Kind::Secret, Kind::ConfigMap, Kind::Workload],
         syntax: Some(&values::SWITCH),
-        location: "ExternalSecret",
-        description: "A rotation does not restart pods that only mount the Secret, because their programs read the files again.",
+        location: "ExternalSecret, Secret, ConfigMap, workload",
+        description: "Programs read their mounted files again. A pod that only mounts a changed Secret then holds no revocation, gets no warning, and is not restarted by a rotation or `coffer restart`.",
         ..SETTING
     },
     Name {

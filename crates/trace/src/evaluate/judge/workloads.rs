@@ -13,7 +13,7 @@ use crate::evaluate::cause::{Cause, Replacement, Uses};
 use crate::evaluate::facts::{Facts, Trace};
 use crate::evaluate::remedy::Remedy;
 use crate::evaluate::under_way;
-use crate::output::finding::Severity::{Problem, Undetermined};
+use crate::output::finding::Severity::{Problem, Undetermined, Warning};
 use crate::output::standing::{Outlook, Standing};
 
 impl<'a> Judge<'a> {
@@ -48,11 +48,19 @@ impl<'a> Judge<'a> {
 
         let finding = match consumer.state {
             // The pod's health is worse than its value, and gets a finding of its own.
-            State::Current | State::Unknown if consumer.is_unhealthy() => return,
+            State::Current | State::FileUpdated | State::Unknown if consumer.is_unhealthy() => return,
             State::Current => {
                 if !consumer.certain && facts.secret.is_some() {
                     found.skipped("the content of mounted files");
                 }
+                return;
+            }
+            State::FileUpdated => {
+                let workload = &first.pod.workload;
+                let command = facts.decision_on(workload).and_then(|it| it.fix.as_deref());
+                let command = command.filter(|_| facts.restart_of(workload).is_none());
+                found.add(Warning, Cause::FileUpdated(uses)).remedy =
+                    command.map(|command| Remedy::Restart { command });
                 return;
             }
             State::Unknown => {

@@ -147,8 +147,7 @@ impl<'a> Tracer<'a> {
         facts.vacancies = vacancy::find(*kind, &key.name, timeline, local, &facts.referrers);
 
         // Decide which workloads a restart would help, and note the rotations and restarts that are under way.
-        let mut restarts = options.for_restarts();
-        restarts.files_read_once = options.are_files_read_once(local.writers_of(subject));
+        let restarts = options.for_restarts();
         let planner = Planner { inventory: local, options: &restarts, referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);
 

@@ -79,7 +79,7 @@ impl Families {
             ),
             consumers: registry.gauge(
                 "coffer_monitor_consumers",
-                "Pods that are stale, possiblyStale, inProgress, failing, unready or unknown, counted once for each of their Secrets.",
+                "Pods that are stale, possiblyStale, inProgress, failing, unready, unknown or fileUpdated, counted once for each of their Secrets.",
                 &["namespace", "state"],
             ),
             missing: registry.gauge(
@@ -104,7 +104,7 @@ impl Families {
             ),
             secret_consumers: registry.gauge(
                 "coffer_monitor_secret_consumers",
-                "The Secret's pods that are stale, possiblyStale, inProgress, failing, unready or unknown.",
+                "The Secret's pods that are stale, possiblyStale, inProgress, failing, unready, unknown or fileUpdated.",
                 &["namespace", "secret", "state"],
             ),
             secret_missing: registry.gauge(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::cluster::reduced::Reduced;
-use coffer_inventory::consumers::timing::START_MARGIN;
+use coffer_inventory::consumers::reads::START_MARGIN;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::kinds;
 use coffer_inventory::pod::Pod;

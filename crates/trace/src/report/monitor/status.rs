@@ -17,8 +17,8 @@ use crate::search::options::Options;
 /// that changes and changes back within them.
 pub(super) const HORIZON: i64 = 300;
 /// The metric label for each element of [`Status::consumers`].
-pub(super) const CONSUMER_STATES: [&str; 6] =
-    ["stale", "possiblyStale", "inProgress", "failing", "unready", "unknown"];
+pub(super) const CONSUMER_STATES: [&str; 7] =
+    ["stale", "possiblyStale", "inProgress", "failing", "unready", "unknown", "fileUpdated"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Status {
@@ -115,6 +115,7 @@ impl Status {
                 failing,
                 unready,
                 listed.unknown_pods - unready - updating,
+                listed.file_updated_pods,
             ],
             missing,
             sync_problem: Some(listed.sync)

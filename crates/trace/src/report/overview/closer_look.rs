@@ -3,7 +3,7 @@
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::Evaluator;
 use coffer_inventory::secret::{Outline, Secret};
-use coffer_inventory::verdict::{Evidence, State};
+use coffer_inventory::verdict::{Evidence, State, Verdict};
 use coffer_runtime::api::ObjectKey;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use kube::Client;
@@ -37,12 +37,7 @@ impl Draft {
         let key = secret.key();
         let mut uncertain = Vec::new();
         if options.verify {
-            let evaluator = Evaluator::new(
-                inventory,
-                options.for_consumers(inventory.writers(&key)),
-                &key,
-                Some(&outline.timeline),
-            );
+            let evaluator = Evaluator::new(inventory, options.for_consumers(), &key, Some(&outline.timeline));
             for (index, (pod, usage)) in evaluator.uses.iter().enumerate() {
                 let consumer = evaluator.infer(pod, usage).with_mark(inventory).consumer;
                 if !consumer.certain && matches!(consumer.state, State::Stale | State::Unknown) {
@@ -65,13 +60,13 @@ impl Draft {
     }
 
     async fn verify(&mut self, client: &Client, inventory: &Inventory, options: &Options) {
-        let settings = options.for_consumers(inventory.writers(&self.key));
+        let settings = options.for_consumers();
         let evaluator = Evaluator::new(inventory, settings, &self.key, Some(&self.outline.timeline));
         for &index in &self.uncertain {
             let (pod, usage) = evaluator.uses[index];
             let awaits_kubelet = evaluator.infer(pod, usage).consumer.evidence == Evidence::SyncPeriod;
             let verified = evaluator.verified(client, self.secret.as_ref(), index).await.consumer;
-            if verified.state == State::Current || !awaits_kubelet {
+            if verified.state.verdict() == Verdict::Current || !awaits_kubelet {
                 self.records.verified.insert(index, verified);
             }
         }

@@ -119,7 +119,7 @@ pub fn listing<'a>(
         }
 
         // Give each problem the command that fixes it, and sum up.
-        rows.iter_mut().for_each(|listed| listed.advise(&inventory, options));
+        rows.iter_mut().for_each(|listed| listed.advise(options));
         Ok(conclude(rows, inventory, matches, options, namespace))
     })
 }

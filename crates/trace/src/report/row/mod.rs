@@ -126,6 +126,8 @@ pub struct ListedSecret {
     /// How many of the pods with an unknown verdict (`unknown_pods`) only wait for the kubelet to update their
     /// mounted files, because the Secret has just changed.
     pub updating_pods: usize,
+    /// The number of current pods with a program that has started before its mounted file was updated.
+    pub file_updated_pods: usize,
     /// The problems that a person has to inspect, with causes before their effects.
     pub problems: Vec<Problem>,
     /// The age of the Secret's oldest credential, or `None` if no key has a date.
@@ -233,7 +235,7 @@ pub(crate) fn row(
     }
 
     // Check the users of the Secret. The evaluator decides which value each pod has.
-    let evaluator = Evaluator::new(inventory, options.for_consumers(inventory.writers(key)), key, timeline);
+    let evaluator = Evaluator::new(inventory, options.for_consumers(), key, timeline);
     // Vacancies are workloads that should have pods with the Secret and lack them.
     let vacancies = vacancy::find(InputKind::Secret, &key.name, timeline, inventory, &references);
     listed.check_missing(references, &evaluator, timeline, sync.is_some());
@@ -354,9 +356,10 @@ impl ListedSecret {
     }
 
     /// Keeps the first problem of each object, and gives each problem its command. Call it after all checks.
-    pub(crate) fn advise(&mut self, inventory: &Inventory, options: &Options) {
+    pub(crate) fn advise(&mut self, options: &Options) {
         let standing = self.standing;
-        if Standing::Unknown <= standing && self.problems.is_empty() {
+        if Standing::Unknown <= standing && self.problems.iter().all(|it| it.kind == ProblemKind::FileUpdated)
+        {
             let kind = match standing {
                 Standing::PossiblyStale => ProblemKind::PossiblyStale,
                 _ => ProblemKind::Unverified,
@@ -371,9 +374,8 @@ impl ListedSecret {
         let is_changing = self.under_way.iter().any(UnderWay::is_unfinished);
         let may_restart = !is_changing && self.problems.iter().all(|it| ProblemKind::Stale <= it.kind);
         let secret = ObjectKey::new(&self.namespace, &self.name);
-        let writers = inventory.writers(&secret);
         for problem in &mut self.problems {
-            problem.advise(&secret, writers, may_restart, options);
+            problem.advise(&secret, may_restart, options);
         }
     }
 

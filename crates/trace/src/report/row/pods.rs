@@ -13,7 +13,7 @@ use coffer_types::terminal::count;
 use super::{ListedSecret, Records};
 use crate::evaluate::problem::ProblemKind;
 use crate::evaluate::under_way;
-use crate::output::finding::{Finding, FindingKind};
+use crate::output::finding::{Finding, FindingKind, Severity};
 use crate::output::standing::Standing;
 use crate::search::options::Options;
 
@@ -67,9 +67,14 @@ impl ListedSecret {
                 .into_iter()
                 .map(|it| it.with_mark(inventory).with_health(inventory, options.probation));
             let rated = holders.map(|it| (under_way::standing_of_use(&it, restart), it.consumer));
-            let Some((standing, worst)) =
-                rated.max_by_key(|(standing, it)| (it.verdict, *standing, it.certain))
-            else {
+            let Some((standing, worst)) = rated.max_by_key(|(standing, it)| {
+                (
+                    it.verdict,
+                    *standing,
+                    it.verdict == Verdict::Current && it.state == State::FileUpdated,
+                    it.certain,
+                )
+            }) else {
                 continue;
             };
 
@@ -89,6 +94,10 @@ impl ListedSecret {
                 (Verdict::Unknown, Standing::InProgress) => self.updating_pods += 1,
                 (_, Standing::InProgress) => self.restarting_pods += 1,
                 (_, Standing::PossiblyStale) => self.possibly_stale_pods += 1,
+                (Verdict::Current, _) if worst.state == State::FileUpdated => {
+                    self.file_updated_pods += 1;
+                    self.report(ProblemKind::FileUpdated, Some(workload), evaluator.last_change(&worst.keys));
+                }
                 _ => {}
             }
 
@@ -117,6 +126,11 @@ impl ListedSecret {
             let finding =
                 Finding::new(verdict.into(), FindingKind::Other, format!("{} {label}", count(number, "pod")));
             self.add_with_certainty(Finding { standing, ..finding }, certain);
+        }
+        if 0 < self.file_updated_pods {
+            let message =
+                format!("{} started before a file was updated", count(self.file_updated_pods, "pod"));
+            self.add(Finding::new(Severity::Warning, FindingKind::FileUpdated, message));
         }
     }
 

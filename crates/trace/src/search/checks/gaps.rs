@@ -1,7 +1,6 @@
 //! What a search cannot see. None of it is evidence about this credential, so none of it holds a revocation.
 
 use coffer_inventory::list::Search;
-use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::references::Usage;
 use coffer_types::terminal;
 
@@ -15,11 +14,9 @@ pub(super) fn limits_of_a_wait(context: &Context<'_>) -> Found {
     }
     let options = context.options();
     let revokes = options.mode() == Mode::Revoke;
-    let has_files = context.uses.iter().any(|it| it.kind == UseKind::File);
 
     let mut gaps = vec!["the users of copies that were changed or deleted before the wait"];
-    let writers = context.inventory().writers_of(context.subject());
-    if (has_files || revokes) && !options.are_files_read_once(writers) {
+    if context.uses.iter().any(|it| it.is_reread) || revokes && !options.file_reads.is_once() {
         gaps.push("whether programs have read their files again");
     }
     if options.copies.forced.is_partial() {

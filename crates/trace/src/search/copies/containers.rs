@@ -26,7 +26,7 @@ use super::values::Needles;
 use crate::search::holders::unchecked::Acknowledged;
 use crate::search::holders::{Holds, Match};
 use crate::search::mode::Mode;
-use crate::search::options::{FileReads, Options};
+use crate::search::options::Options;
 
 /// The most containers that are read at once.
 const CONCURRENT: usize = 8;
@@ -150,7 +150,7 @@ impl Containers<'_> {
             return is_worth_reading.then_some(Sighting::Failed);
         };
 
-        let is_fixed = usage.kind != UseKind::File || self.options.file_reads != FileReads::Repeated;
+        let is_fixed = usage.kind != UseKind::File || self.options.file_reads.is_once();
         let changed = subject.and_then(|it| it.timeline.as_ref()).and_then(Timeline::last_change);
         // The entrypoint of an older pod may have passed on an earlier value.
         Some(match (revokes, Some(pod.created) < changed) {
@@ -175,7 +175,7 @@ impl Containers<'_> {
         }
         let container = Container {
             client,
-            settings: self.options.for_consumers(&[]),
+            settings: self.options.for_consumers(),
             pod: candidate.pod,
             name: candidate.name,
         };

@@ -310,6 +310,24 @@ fn pods_are_unknown_while_a_restart_has_marked_their_secret_as_unverified() {
 }
 
 #[test]
+fn a_renewed_file_is_counted_and_has_no_series_that_alerts() {
+    let mut cluster = Cluster::new(Settings::default());
+    cluster.put_secret("ns", "db", secret(0));
+    (0..50).for_each(|number| cluster.put(&PODS, &format!("p{number}"), with_file()));
+    let mut renewed = at(2, secret(500));
+    cluster.put_secret("ns", "db", renewed.clone());
+
+    assert_eq!(cluster.series(NOW, "consumers"), ["ns fileUpdated=50"]);
+    assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"]);
+    // The alerts use only the series of single Secrets.
+    assert_eq!(cluster.series(NOW, "secret_consumers"), [""; 0]);
+
+    renewed["metadata"]["annotations"] = json!({"coffer.dev/files-reread": "true"});
+    cluster.put_secret("ns", "db", at(3, renewed));
+    assert_eq!(cluster.series(NOW + HORIZON, "consumers"), [""; 0]);
+}
+
+#[test]
 fn deleted_objects_leave_nothing_behind() {
     let mut cluster = Cluster::new(Settings::default());
     cluster.put_secret("ns", "db", secret(0));

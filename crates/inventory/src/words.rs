@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use coffer_providers::login::words::is_password;
 use serde::Serialize;
 
 /// Words that can follow "secret" in the name of a field that refers to a Secret, as in `secretName`.
@@ -125,7 +126,8 @@ impl fmt::Display for Confidence {
 pub fn names_credential(key: &str) -> bool {
     split(key).last().is_some_and(|word| {
         word.starts_with("pass")
-            || ["password", "pwd", "secret", "token", "key"].iter().any(|it| word.ends_with(it))
+            || is_password(word)
+            || ["secret", "token", "key"].iter().any(|it| word.ends_with(it))
     })
 }
 

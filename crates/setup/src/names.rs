@@ -1,6 +1,7 @@
 //! What the name of a key, a variable or a parameter says about its value. Pure.
 
 use coffer_providers::login::connection_string::{ConnectionString, PART_NAMES, Part, Protocol, normalized};
+use coffer_providers::login::words::{ends_with_password, mentions_password};
 
 use crate::engine::Engine;
 
@@ -28,9 +29,10 @@ const REDIS_WORDS: [&str; 4] = ["redis", "valkey", "cache", "broker"];
 
 /// In Bitnami's charts, this key has the superuser's password, and `password` the application's.
 const SUPERUSER_KEY: &str = "postgres-password";
-const SECRET_WORDS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "credential", "signature"];
-/// The longer and shorter spellings of [`SECRET_WORDS`] with which a word can end.
-const SECRET_FORMS: [&str; 5] = ["password", "passwd", "passphrase", "pw", "credentials"];
+/// The words for a secret, besides those for a password.
+const SECRET_WORDS: [&str; 5] = ["secret", "token", "key", "credential", "signature"];
+/// The further spellings with which a word for a secret can end.
+const SECRET_FORMS: [&str; 2] = ["pw", "credentials"];
 
 /// Returns the part of a login whose word `name` ends with, such as `User` for `DB_USER`.
 pub(super) fn part(name: &str) -> Option<Part> {
@@ -106,7 +108,7 @@ impl Family {
 
 pub(super) fn mentions_secret(name: &str) -> bool {
     let name = normalized(name);
-    SECRET_WORDS.iter().any(|word| name.contains(word))
+    mentions_password(&name) || SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// Whether a word of `name` stands for a secret, as in `PASSWORD_DB` and `apiKeyDb`. Unlike [`mentions_secret`], this
@@ -120,7 +122,8 @@ pub(super) fn has_secret_word(name: &str) -> bool {
     };
 
     (1..=name.len()).filter(|end| ends_word(*end)).any(|end| {
-        let start = name[..end].to_ascii_lowercase();
-        SECRET_WORDS.iter().chain(&SECRET_FORMS).any(|word| start.ends_with(word.as_bytes()))
+        let start = String::from_utf8_lossy(&name[..end]).to_ascii_lowercase();
+        ends_with_password(&start)
+            || SECRET_WORDS.iter().chain(&SECRET_FORMS).any(|word| start.ends_with(word))
     })
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use coffer_providers::login::connection_string::{ConnectionString, Escaping, Field, Part, normalized};
+use coffer_providers::login::words::mentions_password;
 use coffer_types::user_error::UserError;
 use percent_encoding::percent_decode_str;
 
@@ -232,7 +233,7 @@ impl TemplateBuilder<'_> {
         let is_switch =
             ["", "true", "false", "on", "off", "0", "1"].contains(&value.to_ascii_lowercase().as_str());
         let is_path = ["/", "file:", "classpath:"].iter().any(|start| value.starts_with(start));
-        if is_switch || is_path && !field.name.to_ascii_lowercase().contains("pass") {
+        if is_switch || is_path && !mentions_password(field.name) {
             return false;
         }
 

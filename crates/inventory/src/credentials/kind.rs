@@ -1,15 +1,12 @@
 //! The kinds of credentials, and what the name of a key or a setting says about its value. Pure.
 
+use coffer_providers::login::words::is_password;
 use serde::{Serialize, Serializer};
 
 use crate::words::split;
 
-/// The endings of words that name a credential, such as `PGPASSWORD` or `apikey`.
-const ENDINGS: [(&str, Kind); 10] = [
-    ("password", Kind::Password),
-    ("passwd", Kind::Password),
-    ("passphrase", Kind::Password),
-    ("pwd", Kind::Password),
+/// The endings of words that name a credential, such as `apikey`, besides those for a password.
+const ENDINGS: [(&str, Kind); 6] = [
     ("credential", Kind::Password),
     ("token", Kind::Token),
     ("apikey", Kind::Token),
@@ -18,10 +15,7 @@ const ENDINGS: [(&str, Kind); 10] = [
     ("keyfile", Kind::Key),
 ];
 /// The words that name a credential only by themselves, since other words end in them.
-const WORDS: [(&str, Kind); 11] = [
-    ("pass", Kind::Password),
-    ("requirepass", Kind::Password),
-    ("pw", Kind::Password),
+const WORDS: [(&str, Kind); 8] = [
     ("auth", Kind::Password),
     ("cred", Kind::Password),
     ("pat", Kind::Token),
@@ -130,6 +124,9 @@ impl Hint {
 
 fn kind_of(word: &str) -> Option<Kind> {
     let singular = word.strip_suffix('s').filter(|it| !it.ends_with('s')).unwrap_or(word);
+    if is_password(singular) {
+        return Some(Kind::Password);
+    }
     let by_ending = ENDINGS.iter().find(|(ending, _)| singular.ends_with(ending));
     by_ending.or_else(|| WORDS.iter().find(|(whole, _)| singular == *whole)).map(|(_, kind)| *kind)
 }

@@ -16,7 +16,7 @@ pub const PART_NAMES: [(Part, &[&str]); 6] = [
     (Part::Port, &["port", "portnumber"]),
     (Part::Database, &["database", "databasename", "dbname", "db"]),
     (Part::User, &["user", "username", "userid", "uid"]),
-    (Part::Password, &["password", "passwd", "pass", "pwd"]),
+    (Part::Password, &super::words::PASSWORD),
     (Part::TlsMode, &["sslmode"]),
 ];
 

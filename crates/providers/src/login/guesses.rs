@@ -6,6 +6,7 @@ use coffer_types::SecretBytes;
 
 use super::Credential;
 use super::connection_string::{ConnectionString, Part, Protocol};
+use super::words::mentions_password;
 use crate::contract::SecretMap;
 
 /// How many values are tried as the account's password. More failures could lock the account.
@@ -32,7 +33,7 @@ pub fn guesses(user: &str, target: &SecretMap) -> Vec<Guess> {
             Some(found) => found.value(Part::Password).map(|password| {
                 Credential::new(found.value(Part::User).as_deref().unwrap_or(user), password.into())
             }),
-            None => has(&["pass", "pwd"]).then(|| Credential::new(user, value.clone())),
+            None => mentions_password(&key).then(|| Credential::new(user, value.clone())),
         };
         if let Some(credential) =
             credential.filter(|it| it.username == user && is_searchable(it.password.expose()))

@@ -26,6 +26,7 @@ mod slots;
 pub(crate) mod sql;
 mod url;
 mod watch;
+pub mod words;
 
 use std::fmt;
 use std::time::Duration;

@@ -13,6 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use coffer_model::Labels;
 use coffer_model::secret::{Secret, SecretMap};
+use coffer_providers::login::words::ends_with_password;
 use coffer_resolver::stores::SavedLogin;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
@@ -27,9 +28,9 @@ use crate::internal::{self, CREDENTIAL, STATE};
 const FINALIZER: &str = "coffer.dev/saved-credential";
 /// The only key of the Secret. Another format gets another key.
 const KEY: &str = "v1.json";
-/// The endings of key names that mark a value as secret, in lower case and without separators.
-const SECRET_ENDINGS: [&str; 8] =
-    ["password", "pass", "pwd", "secret", "secretid", "token", "key", "accesskeyid"];
+/// The endings of key names that mark a value as secret besides those of a password, in lower case and without
+/// separators.
+const SECRET_ENDINGS: [&str; 5] = ["secret", "secretid", "token", "key", "accesskeyid"];
 /// The endings of key names whose values many credentials can share, or that let nobody log in.
 const PUBLIC_ENDINGS: [&str; 11] =
     ["id", "accessor", "name", "user", "login", "host", "database", "bucket", "region", "role", "account"];
@@ -99,7 +100,10 @@ fn is_secret(key: &str, value: &SecretBytes) -> bool {
     let is_host = bytes.contains(&b'.') && !bytes.iter().any(u8::is_ascii_uppercase);
     let is_random =
         MIN_RANDOM_LENGTH <= bytes.len() && !is_host && !bytes.iter().any(|it| b":@ ".contains(it));
-    !key.contains("public") && (ends_with(&SECRET_ENDINGS) || is_random && !ends_with(&PUBLIC_ENDINGS))
+    !key.contains("public")
+        && (ends_with_password(&key)
+            || ends_with(&SECRET_ENDINGS)
+            || is_random && !ends_with(&PUBLIC_ENDINGS))
 }
 
 impl Saved {

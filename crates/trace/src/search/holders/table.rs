@@ -7,6 +7,7 @@ use coffer_inventory::secret::Secret;
 use coffer_inventory::words::{self, Confidence};
 use coffer_lang::regex::Pattern;
 use coffer_model::ObjectRef;
+use coffer_providers::login::words::is_password;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::codec::{json, yaml};
 use serde::Deserialize;
@@ -293,8 +294,9 @@ impl ReferenceTable {
     /// `publicKeys`, and has no word that suggests a credential.
     pub fn is_public(&self, key: &str) -> bool {
         let key = words::split(key);
-        let is_credential =
-            |word: &String| ["pass", "secret", "token", "conn"].iter().any(|it| word.starts_with(it));
+        let is_credential = |word: &String| {
+            is_password(word) || ["pass", "secret", "token", "conn"].iter().any(|it| word.starts_with(it))
+        };
         !key.iter().any(is_credential)
             && self
                 .public_keys

@@ -4,6 +4,8 @@
 
 #![expect(missing_docs, reason = "the types and fields are those of a pod spec, under the same names")]
 
+use std::collections::BTreeSet;
+
 use coffer_model::json::{filled, items, members, string};
 use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use serde_json::Value as Json;
@@ -31,6 +33,17 @@ impl<'a> PodSpec<'a> {
             volumes: items(&spec["volumes"]).iter().map(Volume::of).collect(),
             image_pull_secrets: items(&spec["imagePullSecrets"]).iter().map(Source::secret).collect(),
         }
+    }
+
+    /// The Secrets from which variables or files come.
+    pub fn secrets(&self) -> BTreeSet<&'a str> {
+        let containers =
+            self.containers.iter().chain(&self.init_containers).chain(&self.ephemeral_containers);
+        let variables = containers.flat_map(|container| {
+            container.env_from.iter().map(|it| it.source).chain(container.env.iter().map(|it| it.source))
+        });
+        let files = self.volumes.iter().flat_map(|it| &it.projections).map(|it| it.source);
+        variables.chain(files).filter_map(|it| it.name_in(&SECRETS)).collect()
     }
 }
 
@@ -76,7 +89,7 @@ impl<'a> Source<'a> {
     }
 
     /// The name of the object, if it is of this `resource`.
-    pub(crate) fn name_in(self, resource: &Resource) -> Option<&'a str> {
+    pub fn name_in(self, resource: &Resource) -> Option<&'a str> {
         self.name.filter(|_| self.resource == resource)
     }
 

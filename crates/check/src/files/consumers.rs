@@ -6,9 +6,10 @@ use coffer_model::eso;
 use coffer_model::eso::generator::ClusterSpec;
 use coffer_operator::validation::Problem;
 use coffer_resolver::login_keys::{Consumer, LoginKeys, Outputs};
+use coffer_resolver::pod_spec::{PodSpec, Variable};
 use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::SECRETS;
 use coffer_template::Engine;
-use serde_json::Value as Json;
 
 use super::documents::{Manifest, is_placeholder};
 use super::index::Index;
@@ -25,69 +26,54 @@ pub(super) fn check<'a>(workload: &'a Manifest<'a>, index: &Index<'a>, engine: &
     let Some(pod_path) = POD_SPECS.into_iter().find(|path| at(path)["containers"].is_array()) else {
         return Vec::new();
     };
+    let pod = PodSpec::of(at(pod_path));
     let namespace = index.namespace_of(workload);
 
-    let mut problems = fixed_user_names(workload, pod_path, index, engine);
+    let mut problems = fixed_user_names(workload, &pod, index, engine);
     // A workload can read thousands of keys of one Secret, whose ExternalSecrets are parsed only once.
     let mut written = BTreeMap::new();
-    for field in ["initContainers", "containers"] {
-        for (container_index, container) in numbered(&at(pod_path)[field]) {
-            for (variable_index, variable) in numbered(&container["env"]) {
-                let reference = &variable["valueFrom"]["secretKeyRef"];
-                let Some(secret) = reference["name"].as_str() else { continue };
+    'search: for (field, containers) in
+        [("initContainers", &pod.init_containers), ("containers", &pod.containers)]
+    {
+        for (container_index, container) in containers.iter().enumerate() {
+            for (variable_index, variable) in container.env.iter().enumerate() {
+                let Some(secret) = variable.source.name_in(&SECRETS) else { continue };
                 let keys = written.entry(secret).or_insert_with(|| written_keys(secret, namespace, index));
                 // The search for a similar name costs a pass over all keys, and no more problems would be reported.
                 if MAX_PROBLEMS <= problems.len() {
-                    return problems;
+                    break 'search;
                 }
-                let problem = keys.as_ref().and_then(|keys| missing_key(reference, secret, keys));
-                let path = [field, &container_index, "env", &variable_index, "valueFrom", "secretKeyRef"];
-                problems.extend(problem.map(|problem| problem.under(&path).under(pod_path)));
+                let problem = keys.as_ref().and_then(|keys| missing_key(variable, secret, keys));
+                let [container, variable] = [container_index, variable_index].map(|it| it.to_string());
+                let path = [field, &container, "env", &variable, "valueFrom", "secretKeyRef"];
+                problems.extend(problem.map(|problem| problem.under(&path)));
             }
         }
     }
-    problems
+    problems.into_iter().map(|it| it.under(pod_path)).collect()
 }
 
 /// Finds the containers that would log in with a new password under the old user name. The operator withholds such a
 /// password.
 fn fixed_user_names<'a>(
     workload: &'a Manifest<'a>,
-    pod_path: &[&str],
+    pod: &PodSpec<'_>,
     index: &Index<'a>,
     engine: &Engine,
 ) -> Vec<Problem> {
     let Some(consumer) = Consumer::of(&workload.json) else { return Vec::new() };
-    let pod = pod_path.iter().fold(&workload.json, |value, key| &value[key]);
-    let mut secrets = BTreeSet::new();
-    collect_secret_names(pod, &mut secrets);
-
     let namespace = index.namespace_of(workload);
-    let writers = secrets.into_iter().flat_map(|secret| index.writers(namespace, secret));
+    let writers = pod.secrets().into_iter().flat_map(|secret| index.writers(namespace, secret));
     let mut problems = Vec::new();
     for keys in writers.flat_map(|writer| login_keys(writer, index, engine)) {
         let Some(found) = keys.password_only(&consumer) else { continue };
-        let container =
-            numbered(&pod["containers"]).find(|(_, container)| container["name"] == found.container);
-        let path =
-            Vec::from_iter(container.iter().flat_map(|(position, _)| ["containers", position.as_str()]));
-        problems.push(Problem::warning(&path, &found).with_remedy(found.remedy()).under(pod_path));
+        let position =
+            pod.containers.iter().position(|it| it.name == found.container).map(|it| it.to_string());
+        let path = Vec::from_iter(position.iter().flat_map(|position| ["containers", position.as_str()]));
+        problems.push(Problem::warning(&path, &found).with_remedy(found.remedy()));
     }
     problems.dedup();
     problems
-}
-
-/// Adds the Secrets that the variables and volumes of a pod name.
-fn collect_secret_names<'a>(value: &'a Json, names: &mut BTreeSet<&'a str>) {
-    names.extend(
-        ["secretKeyRef", "secretRef", "secret"].iter().filter_map(|field| value[field]["name"].as_str()),
-    );
-    names.extend(value["secretName"].as_str());
-
-    let members = value.as_object().into_iter().flat_map(|members| members.values());
-    for child in members.chain(value.as_array().into_iter().flatten()) {
-        collect_secret_names(child, names);
-    }
 }
 
 /// Returns the Secret keys of each login that `writer` generates, if the generator is in the files and changes the user
@@ -127,10 +113,9 @@ fn written_keys(secret: &str, namespace: &str, index: &Index<'_>) -> Option<BTre
 }
 
 /// Reports a `secretKeyRef` to a key that is not among the `keys` of its Secret.
-fn missing_key(reference: &Json, secret: &str, keys: &BTreeSet<String>) -> Option<Problem> {
-    let key =
-        reference["key"].as_str().filter(|key| !is_placeholder(key) && reference["optional"] != true)?;
-    if keys.contains(key) {
+fn missing_key(variable: &Variable<'_>, secret: &str, keys: &BTreeSet<String>) -> Option<Problem> {
+    let key = variable.key;
+    if key.is_empty() || is_placeholder(key) || variable.source.is_optional || keys.contains(key) {
         return None;
     }
     let problem = Problem::warning(
@@ -160,9 +145,4 @@ fn delivered_keys(manifest: &Manifest<'_>) -> Option<Vec<String>> {
         keys.extend(spec.data.iter().map(|entry| entry.secret_key.to_string()));
     }
     (!keys.iter().any(|key| is_placeholder(key))).then_some(keys)
-}
-
-/// Iterates over a JSON array, and returns each item with its index as a step of a field path.
-fn numbered(list: &Json) -> impl Iterator<Item = (String, &Json)> {
-    list.as_array().into_iter().flatten().enumerate().map(|(index, item)| (index.to_string(), item))
 }

@@ -26,7 +26,7 @@ use coffer_operator::holders::{
     CutOver, Holders, Inquiry, Inspection, PodAddress, RestartListener, Rollout, Sighting, StaleCopy,
 };
 use coffer_resolver::TrustedNamespaces;
-use coffer_restart::Request;
+use coffer_restart::{Request, SharedReadings};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::gather::{self, Passes};
 use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch};
@@ -49,6 +49,7 @@ pub struct Tracer {
     client: Client,
     clock: Arc<dyn Clock>,
     passes: Passes,
+    readings: SharedReadings,
     hidden: Hidden,
     /// The kubelets' `syncFrequency`.
     pub kubelet_sync_period: Duration,
@@ -69,6 +70,7 @@ impl Tracer {
     pub fn new(client: Client, clock: Arc<dyn Clock>) -> Self {
         Self {
             passes: Passes::start(client.clone(), clock.clone()),
+            readings: SharedReadings::default(),
             hidden: Hidden::default(),
             kubelet_sync_period: Options::new(clock.clone()).kubelet_sync_period,
             acknowledged: Vec::new(),
@@ -93,6 +95,7 @@ impl Tracer {
     fn options(&self) -> Options {
         let mut options = Options::new(self.clock.clone());
         options.kubelet_sync_period = self.kubelet_sync_period;
+        options.restart_readings = self.readings.clone();
         options.acknowledged.clone_from(&self.acknowledged);
         options.reference_table = self.reference_table.clone();
         options.searched_namespaces.clone_from(&self.searched_namespaces);

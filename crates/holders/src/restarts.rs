@@ -59,12 +59,13 @@ impl Attempt {
 
 impl Restarts {
     pub(crate) fn new(
-        Tracer { client, clock, kubelet_sync_period, mut request, .. }: Tracer,
+        Tracer { client, clock, kubelet_sync_period, readings, mut request, .. }: Tracer,
         inquiry: &Inquiry,
     ) -> Self {
         let mut options = Options::new(clock);
         options.file_reads = crate::file_reads(inquiry.rereads_files);
         options.kubelet_sync_period = kubelet_sync_period;
+        options.restart_readings = readings;
         options.rotation_start = Some(inquiry.since);
 
         request.wait = true;

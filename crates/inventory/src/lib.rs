@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `text`, `words`, `credentials` | text for terminals; what a name suggests; which values are credentials, and their expiry |
 //! | `kinds`, `object`, `input`, `verdict` | the kinds that are read, objects of any kind, and the results of a check |
-//! | `list`, `watch`, `recent` | requests, with the outcome of each |
+//! | `list`, `watch`, `recent`, `shared` | requests, with the outcome of each |
 //! | `secret` | a Secret or ConfigMap with its history, and when each key changed |
 //! | `pod`, `workload`, `external`, `references` | one struct for each pod, workload, ExternalSecret and other referrer |
 //! | `cluster` | the index of those objects, by the Secrets that they use |
@@ -27,6 +27,7 @@ pub mod pod;
 pub mod recent;
 pub mod references;
 pub mod secret;
+pub mod shared;
 pub mod target;
 pub mod text;
 pub mod verdict;

@@ -22,11 +22,10 @@ use crate::decide::{Context, Plan, Policy, decide};
 use crate::decision::{Decision, Hindrance, Status, Wait};
 use crate::member::Member;
 use crate::observe::Snapshot;
-use crate::options::FIELD_MANAGER;
 use crate::progress::{self, Progress};
 use crate::record::{Attempt, Record, State};
 use crate::requirements::{self, Startable};
-use crate::store::{Store, Stored};
+use crate::store::{FIELD_MANAGER, Store, Stored};
 use crate::unverified;
 
 /// The result of one pass over a namespace, which decides on each workload and starts the restarts that are due.

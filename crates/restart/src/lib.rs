@@ -17,8 +17,8 @@
 //!
 //! | Step | Modules |
 //! |---|---|
-//! | load the namespace's record | `store`, `record` |
-//! | observe objects, workloads and pods | `observe`, `content`, `annotation`, `member`, `reads` |
+//! | load the namespace's record | `store`, `record`, `shared` |
+//! | observe objects, workloads and pods | `observe`, `focus`, `content`, `annotation`, `member`, `reads` |
 //! | decide, without any request | `decide`, `decision`, `progress`, `symptoms`, `onset` |
 //! | check that new pods could start | `requirements` and the modules that it calls |
 //! | save the record, then patch or evict | `engine` |
@@ -39,6 +39,7 @@ mod cut_over;
 mod decide;
 mod decision;
 mod engine;
+mod focus;
 mod member;
 mod observe;
 mod onset;
@@ -54,6 +55,7 @@ mod reads;
 pub mod record;
 mod report;
 mod requirements;
+mod shared;
 mod status;
 #[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod store;
@@ -67,4 +69,5 @@ pub use self::cut_over::obstacle_to_cut_over;
 pub use self::options::{Options, RestartListener};
 pub use self::phase::Phase;
 pub use self::report::{Action, Report, Step};
+pub use self::shared::SharedReadings;
 pub use self::status::{Change, WorkloadStatus, status};

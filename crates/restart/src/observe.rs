@@ -8,6 +8,7 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::kinds;
 use coffer_inventory::secret::{self, HistoryEnd, Secret};
+use coffer_inventory::workload::Controller;
 use coffer_runtime::api::ObjectKey;
 use kube::{Client, Error};
 
@@ -29,7 +30,7 @@ pub(crate) struct Observation {
     /// The stored record with the values that have been read since.
     pub(crate) record: Record,
     pub(crate) contents: BTreeMap<Input, Arc<Content>>,
-    pub(crate) inventory: Inventory,
+    pub(crate) inventory: Arc<Inventory>,
 }
 
 /// The workloads of an [`Observation`] with the values that their pods have, on which a decision is based.
@@ -45,7 +46,7 @@ impl Observation {
     pub(crate) fn new(namespace: &str, stored: Stored) -> Self {
         let namespace = namespace.to_owned();
         let record = stored.record.clone();
-        Self { namespace, stored, record, contents: BTreeMap::new(), inventory: Inventory::default() }
+        Self { namespace, stored, record, contents: BTreeMap::new(), inventory: Arc::default() }
     }
 
     /// Whether the earlier versions of a Secret or ConfigMap should be read, to learn which keys its last write has
@@ -108,7 +109,9 @@ impl Observation {
     pub(crate) async fn complete(&mut self, client: &Client, causes: &BTreeSet<Input>) -> Result<(), Error> {
         let mut inputs = BTreeSet::from_iter(self.record.attempts.iter().flat_map(|it| it.inputs()).cloned());
         let mut optional = BTreeSet::new();
-        for controller in self.inventory.controllers.values() {
+        let inventory = self.inventory.clone();
+        let controllers = self.controllers(&inventory);
+        for controller in &controllers {
             inputs.extend(Annotation::of(controller).into_inputs());
             if causes.iter().any(|it| controller.may_read(it)) {
                 let pods = self.inventory.members(&controller.object).filter(|_| controller.uses.is_none());
@@ -129,16 +132,24 @@ impl Observation {
             self.read(client, &input, optional.contains(&input), self.inventory.now.as_second()).await?;
         }
 
-        for controller in self.inventory.controllers.values() {
+        for controller in controllers {
             Annotation::of(controller).import_changes(&mut self.record);
         }
         Ok(())
     }
 
+    /// The workloads of `inventory` that are observed: those in the focus of a command, or else all.
+    fn controllers<'a>(&self, inventory: &'a Inventory) -> Vec<&'a Controller> {
+        match &self.stored.focus {
+            Some(focus) => focus.controllers(inventory).collect(),
+            None => inventory.controllers.values().collect(),
+        }
+    }
+
     /// Pairs each workload with its pods. No workload is selected for a restart yet.
     pub(crate) fn snapshot(&self, kubelet_sync_period: Duration) -> Snapshot<'_> {
         let now = self.inventory.now.as_second();
-        let mut members = Vec::from_iter(self.inventory.controllers.values().map(|controller| {
+        let mut members = Vec::from_iter(self.controllers(&self.inventory).into_iter().map(|controller| {
             let pods = self.inventory.members(&controller.object).filter(|pod| !pod.finished);
             Member::new(controller, pods.collect(), &self.record, now, kubelet_sync_period)
         }));

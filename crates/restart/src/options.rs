@@ -8,7 +8,7 @@ use coffer_inventory::consumers::settings::{ContentObserver, FileReads, KUBELET_
 use coffer_runtime::events::Reference;
 use coffer_types::time::Clock;
 
-pub(crate) const FIELD_MANAGER: &str = "coffer-restart";
+use crate::shared::SharedReadings;
 
 /// The default time for which the first pod with a value has to stay ready.
 pub(crate) const PROBATION: Duration = Duration::from_secs(30);
@@ -38,6 +38,8 @@ pub struct Options {
     pub on_restart: Option<RestartListener>,
     /// The nodes that earlier traces have found may still cache a deleted, immutable version of a Secret or ConfigMap.
     pub node_caches: Arc<NodeCaches>,
+    /// What the concurrent rollouts of one process share.
+    pub readings: SharedReadings,
     /// Receives every file and environment that is read from a container.
     pub observer: Option<Arc<dyn ContentObserver>>,
 }
@@ -55,6 +57,7 @@ impl Options {
             connection_flags: Vec::new(),
             on_restart: None,
             node_caches: Arc::default(),
+            readings: SharedReadings::default(),
             observer: None,
         }
     }

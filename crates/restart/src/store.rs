@@ -1,29 +1,35 @@
 //! Keeps each record in a Secret. Every write is conditional, which serializes commands and the controller.
 //!
+//! A command saves only its part of the record, on the condition that this part has not changed.
+//!
 //! A caller who may not write a record works on a copy in memory, until somebody else changes the stored one.
 //!
 //! The Secret is `coffer-restart`, of the type `coffer.dev/restart-record`. Its key `record` has the attempts, and a
 //! 64-bit HMAC-SHA-256 of the last eight values of each key under the random `key`.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_inventory::input::InputKind;
 use coffer_inventory::object::Object;
 use coffer_inventory::secret::Secret;
+use coffer_inventory::shared::Readings;
 use coffer_inventory::workload::refusal;
 use coffer_model::annotations::INTERNAL_LABEL;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::random::SystemRandom;
 use coffer_types::random::{self, Random as _};
+use coffer_types::time::Clock;
 use kube::{Client, Error};
 use serde_json::json;
 
-use crate::options::FIELD_MANAGER;
+use crate::focus::Focus;
 use crate::record::{Key, Record};
 
 /// The name of the Secret that stores a namespace's record.
 pub const RECORD: &str = "coffer-restart";
+pub(crate) const FIELD_MANAGER: &str = "coffer-restart";
 const TYPE: &str = "coffer.dev/restart-record";
 const KEY_BYTES: usize = 32;
 
@@ -45,6 +51,12 @@ async fn get(client: &Client, namespace: &str) -> Result<Option<Secret>, Error> 
     Secret::get(client, InputKind::Secret, &ObjectKey::new(namespace, RECORD)).await
 }
 
+fn conflict() -> Error {
+    Error::Api(
+        kube::core::Status::failure("another restart has changed it", "Conflict").with_code(409).boxed(),
+    )
+}
+
 /// A record as it was last read or written.
 #[derive(Clone)]
 pub struct Stored {
@@ -58,6 +70,8 @@ pub struct Stored {
     /// Whether a Secret with the record's name exists that is not a record, or may not be read. It is never
     /// overwritten.
     is_foreign: bool,
+    /// What `record` is limited to, if it is only a part.
+    pub(crate) focus: Option<Focus>,
 }
 
 impl Stored {
@@ -83,7 +97,25 @@ impl Stored {
         let is_foreign = secret.is_some() && own.is_none();
         let refusal = is_foreign.then(|| format!("the Secret {RECORD} has another type than {TYPE}"));
         let written = own.and_then(Secret::written);
-        Ok(Self { record, version: own.map(|it| it.version().to_owned()), written, refusal, is_foreign })
+        Ok(Self {
+            record,
+            version: own.map(|it| it.version().to_owned()),
+            written,
+            refusal,
+            is_foreign,
+            focus: None,
+        })
+    }
+
+    /// The part of the record that `focus` covers.
+    pub(crate) fn part(&self, focus: Focus) -> Self {
+        Self {
+            record: focus.part(&self.record),
+            version: self.version.clone(),
+            refusal: self.refusal.clone(),
+            focus: Some(focus),
+            ..*self
+        }
     }
 }
 
@@ -92,11 +124,13 @@ pub struct Store {
     api: Api,
     /// The records that could not be written, by namespace.
     unsaved: HashMap<String, Stored>,
+    /// The reads and the turns to write that it shares with the other rollouts of the process.
+    pub(crate) shared: Readings<Stored>,
 }
 
 impl Store {
     pub fn new(api: Api) -> Self {
-        Self { api, unsaved: HashMap::new() }
+        Self { api, unsaved: HashMap::new(), shared: Readings::default() }
     }
 
     /// Reads the record of `namespace`. An unsaved copy takes its place as long as the stored one has not changed.
@@ -111,6 +145,14 @@ impl Store {
             Some(own) => Stored { is_foreign: stored.is_foreign, ..own.clone() },
             None => stored,
         })
+    }
+
+    /// Reads the record of `namespace` as [`Self::load`] does, together with the other rollouts that need it now.
+    pub(crate) async fn load_shared(&self, clock: &dyn Clock, namespace: &str) -> Result<Arc<Stored>, Error> {
+        if self.unsaved.contains_key(namespace) {
+            return self.load(namespace).await.map(Arc::new);
+        }
+        self.shared.get(clock, namespace, self.load(namespace)).await
     }
 
     /// Why the record of a namespace is kept only in memory.
@@ -133,6 +175,31 @@ impl Store {
         if stored.record == *record {
             return Ok(());
         }
+        let Some(focus) = &stored.focus else { return self.save_whole(namespace, stored, record).await };
+
+        let shared = self.shared.clone();
+        let save_part = async {
+            let mut whole = self.load(namespace).await?;
+            // Each read of an absent record draws another key.
+            if whole.version.is_none() && !self.unsaved.contains_key(namespace) {
+                whole.record.key = record.key.clone();
+            }
+            let merged = focus.replace(&whole.record, &stored.record, record).ok_or_else(conflict)?;
+            self.save_whole(namespace, &mut whole, &merged).await?;
+            Ok::<_, ApiError>((whole.version, whole.refusal))
+        };
+        let saved = shared.alone(namespace, save_part).await?;
+        (stored.version, stored.refusal) = saved;
+        stored.record = record.clone();
+        Ok(())
+    }
+
+    async fn save_whole(
+        &mut self,
+        namespace: &str,
+        stored: &mut Stored,
+        record: &Record,
+    ) -> Result<(), ApiError> {
         if !stored.is_foreign {
             match self.write(namespace, stored.version.as_deref(), record).await {
                 Ok(written) => {

@@ -81,6 +81,12 @@ impl Annotation {
         self.into_inputs().next().is_some()
     }
 
+    /// Whether the annotation of `workload` has changes or failures, which are normally in the record.
+    pub(crate) fn stands_in_for_record(workload: &Controller) -> bool {
+        let annotation = (!workload.restart_annotation.is_empty()).then(|| Self::of(workload));
+        annotation.is_some_and(|it| !(it.pending.is_empty() && it.holds.is_empty()))
+    }
+
     /// The restart annotation that the workload `member` should have once the namespace's record is `record`. If that
     /// `is_stored` in its Secret, the annotation need not repeat the changes that it has.
     pub(crate) fn after(member: &Member<'_>, record: &Record, is_stored: bool) -> Self {

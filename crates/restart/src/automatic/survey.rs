@@ -12,8 +12,9 @@ use coffer_inventory::object::Object;
 use coffer_inventory::secret::Secret;
 use coffer_inventory::workload::Controller;
 use coffer_inventory::workload::reloader::{Choice, Marks};
+use coffer_model::ObjectRef;
 use coffer_model::annotations::login::Checked;
-use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, PODS};
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, PODS, Resource};
 
 use super::Restarter;
 use crate::annotation::Annotation;
@@ -152,7 +153,7 @@ impl Restarter {
         let annotated = workloads.iter().flat_map(|it| Annotation::of(it).into_inputs());
         let unfinished = BTreeSet::from_iter(observed.record.unfinished().cloned().chain(annotated));
         observed.inventory =
-            self.inventory(namespace, &concerned(&workloads, &observed.record, &unfinished)).await?;
+            self.inventory(namespace, &concerned(&workloads, &observed.record, &unfinished)).await?.into();
         observed.complete(self.api.client(), &unfinished).await?;
         Ok(Some(observed))
     }
@@ -200,26 +201,25 @@ impl Restarter {
             return Ok(empty);
         }
 
-        let used = Vec::from_iter(
-            kinds::CONTROLLERS.into_iter().filter(|kind| workloads.iter().any(|it| it.resource == *kind)),
-        );
-        // The name of a pod's ReplicaSet shows its Deployment, but not its Argo Rollout.
-        let owned: &[_] =
-            if used.contains(&kinds::ROLLOUTS) { &[PODS, kinds::REPLICA_SETS] } else { &[PODS] };
+        let read = |with_replica_sets| async move {
+            let lists = lists(workloads, with_replica_sets);
+            Inventory::read_lists(self.api.client(), clock, namespace, &lists, &InputKind::WITH_CLASSES).await
+        };
 
-        let mut lists = Vec::new();
-        if FEW < workloads.len() || workloads.iter().any(|it| it.selector.is_empty()) {
-            lists.extend(used.iter().chain(owned).map(|kind| (*kind, None)));
-        } else {
-            for workload in workloads {
-                let by_name = ("fieldSelector", format!("metadata.name={}", workload.object.name));
-                lists.push((workload.resource, Some(by_name)));
-                for kind in owned {
-                    lists.push((*kind, Some(("labelSelector", workload.selector.clone()))));
-                }
+        // The name of a ReplicaSet shows its Deployment, unless that has adopted it. It never shows an Argo Rollout.
+        let has = |kind| workloads.iter().any(|it| it.resource == kind);
+        if !has(kinds::ROLLOUTS) {
+            let inventory = read(false).await?;
+            let is_unexplained = |it: &ObjectRef| {
+                [kinds::REPLICA_SETS.kind, kinds::DEPLOYMENTS.kind].contains(&it.kind.as_str())
+                    && !inventory.controllers.contains_key(it)
+            };
+            let mut owners = inventory.pods.iter().map(|pod| &pod.workload);
+            if !has(kinds::DEPLOYMENTS) || !owners.any(is_unexplained) {
+                return Ok(inventory);
             }
         }
-        Inventory::read_lists(self.api.client(), clock, namespace, &lists, &InputKind::WITH_CLASSES).await
+        read(true).await
     }
 
     /// Pairs each workload with its pods, and marks the Secrets and ConfigMaps whose changes restart it. Only a change
@@ -239,6 +239,28 @@ impl Restarter {
         }
         snapshot
     }
+}
+
+/// The lists that have `workloads` and their pods, each with its selector.
+fn lists(
+    workloads: &[&Controller],
+    with_replica_sets: bool,
+) -> Vec<(Resource, Option<(&'static str, String)>)> {
+    let owned: &[_] = if with_replica_sets { &[PODS, kinds::REPLICA_SETS] } else { &[PODS] };
+    if FEW < workloads.len() || workloads.iter().any(|it| it.selector.is_empty()) {
+        let used = kinds::CONTROLLERS.iter().filter(|kind| workloads.iter().any(|it| it.resource == **kind));
+        return used.chain(owned).map(|kind| (*kind, None)).collect();
+    }
+
+    let mut lists = Vec::new();
+    for workload in workloads {
+        lists.push((
+            workload.resource,
+            Some(("fieldSelector", format!("metadata.name={}", workload.object.name))),
+        ));
+        lists.extend(owned.iter().map(|kind| (*kind, Some(("labelSelector", workload.selector.clone())))));
+    }
+    lists
 }
 
 /// Notes that a mount of a SecretProviderClass has gone from the `old` versions to the `new` ones. If the old ones

@@ -3,6 +3,7 @@
 mod tally;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,10 +35,11 @@ use crate::annotation::Annotation;
 use crate::content::Content;
 use crate::decide::{Plan, Policy};
 use crate::engine::Engine;
+use crate::focus::Focus;
 use crate::observe::{Observation, Snapshot};
 use crate::options::{Options, PROBATION};
 use crate::report::Report;
-use crate::store::Store;
+use crate::store::{Store, Stored};
 use crate::unverified;
 
 /// The shortest time between two checks of a rollout's progress.
@@ -266,6 +268,7 @@ impl Command<'_> {
         let request = self.request;
         let clock = &self.options.clock;
         let mut engine = Engine::new(Api::new(self.client.clone()), clock.clone(), self.policy());
+        engine.store.shared = self.options.readings.records.clone();
         let begun = clock.monotonic();
 
         // Read the cluster once, stop if the rollout cannot begin, and fix the time at which it was asked for.
@@ -363,7 +366,7 @@ impl Command<'_> {
     async fn gather(&self, store: &Store, scope: &Scope) -> Result<Vec<Evidence>, Error> {
         let mut all = Vec::new();
         for (namespace, inputs) in scope {
-            let mut observed = Observation::new(namespace, store.load(namespace).await?);
+            let whole = store.load_shared(&*self.options.clock, namespace).await?;
             let unsynced = self.unsynced(namespace).await?;
             let mut subjects = Vec::new();
             for input in inputs {
@@ -371,28 +374,59 @@ impl Command<'_> {
                 subjects.push((input.clone(), Subject::read_as(self.client, input.kind, key, None).await?));
             }
 
-            observed.inventory = inventory(self.client, self.options, namespace).await;
-            let now = observed.inventory.now.as_second();
-            if observed.unlisted().next().is_none() {
-                let controllers = &observed.inventory.controllers;
-                observed.record.prune(
-                    |input| inputs.contains(input) || controllers.values().any(|it| it.may_read(input)),
-                    now,
-                );
-            }
+            let inventory = inventory(self.client, self.options, namespace).await;
+            let observed = self.observe(namespace, inputs, &subjects, &whole, inventory).await?;
+            drop(whole);
 
-            for (input, Subject { secret, earlier, timeline, .. }) in &mut subjects {
+            for (_, Subject { secret, timeline, .. }) in &mut subjects {
                 if let (Some(secret), Some(timeline)) = (secret, timeline) {
-                    observed.note(input, Arc::new(Content::new(secret)), earlier, now);
                     observed.record.date(secret, timeline);
                     timeline.rereads_files =
                         timeline.rereads_files || self.is_reread(secret, &observed.inventory).await;
                 }
             }
-            observed.complete(self.client, inputs).await?;
             all.push(Evidence { observed, subjects, unsynced });
         }
         Ok(all)
+    }
+
+    /// Observes the workloads that matter for a restart for `inputs`, and reads the further objects that it would
+    /// deliver. Those can show that more workloads matter.
+    async fn observe(
+        &self,
+        namespace: &str,
+        inputs: &BTreeSet<Input>,
+        subjects: &[(Input, Subject)],
+        whole: &Stored,
+        inventory: Arc<Inventory>,
+    ) -> Result<Observation, Error> {
+        let now = inventory.now.as_second();
+        let mut focus = Focus::new(namespace, inputs, &inventory, &whole.record);
+        loop {
+            let mut observed = Observation::new(namespace, whole.part(focus.clone()));
+            observed.inventory = inventory.clone();
+            if observed.unlisted().next().is_none() {
+                let controllers = || inventory.controllers.values();
+                let is_used =
+                    |input: &Input| inputs.contains(input) || controllers().any(|it| it.may_read(input));
+                observed.record.prune(is_used, now);
+            }
+            for (input, Subject { secret, earlier, .. }) in subjects {
+                if let Some(secret) = secret {
+                    observed.note(input, Arc::new(Content::new(secret)), earlier, now);
+                }
+            }
+            observed.complete(self.client, inputs).await?;
+
+            let members = observed.snapshot(self.options.kubelet_sync_period).members;
+            let wider = focus.widened(&members, &observed.record, &inventory, &whole.record);
+            drop(members);
+            if wider.observes_as(&focus) {
+                observed.stored.focus = Some(wider);
+                return Ok(observed);
+            }
+            focus = wider;
+        }
     }
 
     /// Whether the ExternalSecrets that write `secret` declare that programs read its mounted files again. They are
@@ -501,8 +535,15 @@ impl Command<'_> {
     }
 }
 
-pub(crate) async fn inventory(client: &Client, options: &Options, namespace: &str) -> Inventory {
-    Inventory::with_classes().fill(client, &*options.clock, namespace, kinds::RESTARTABLE).await
+/// The workloads and pods of `namespace`, from lists that began after this call.
+pub(crate) async fn inventory(client: &Client, options: &Options, namespace: &str) -> Arc<Inventory> {
+    let clock = &*options.clock;
+    let read = async {
+        let empty = Inventory::with_classes();
+        Ok::<_, Infallible>(Box::pin(empty.fill(client, clock, namespace, kinds::RESTARTABLE)).await)
+    };
+    let Ok(inventory) = options.readings.inventories.get(clock, namespace, read).await;
+    inventory
 }
 
 /// Fails with the list's error if `inventory` has a gap that could hide a restart under way. A kind of workload

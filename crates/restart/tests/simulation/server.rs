@@ -38,6 +38,8 @@ pub(super) struct Server {
     pub(super) steps_until_kill: Option<u64>,
     /// The number of requests, without watches.
     pub(super) requests: usize,
+    /// The number of lists of pods.
+    pub(super) pod_lists: usize,
     /// The workloads, in the order of their restarts.
     pub(super) restarts: Vec<&'static str>,
     pub(super) violations: BTreeSet<&'static str>,
@@ -160,6 +162,7 @@ impl Server {
         } else if reads_history {
             Fault::Reject(410)
         } else if plural == "pods" && request.reads_collection() {
+            self.pod_lists += 1;
             let owners = self.workloads.iter().filter(|it| namespace.is_empty() || it.namespace == namespace);
             let pods = Vec::from_iter(owners.flat_map(|it| it.pods.iter().map(|pod| self.pod(it, pod))));
             Fault::Respond(json!({"metadata": {}, "items": pods}))

@@ -9,7 +9,7 @@ use coffer_inventory::consumers::settings::{ContentObserver, FileReads, KUBELET_
 use coffer_inventory::recent::RecentReads;
 use coffer_inventory::text;
 use coffer_providers::contract::{Ambient, StaticEnvironment};
-use coffer_restart::RestartListener;
+use coffer_restart::{RestartListener, SharedReadings};
 use coffer_runtime::api::ObjectKey;
 use coffer_types::terminal;
 use coffer_types::time::{Clock, Timestamp};
@@ -90,6 +90,8 @@ pub struct Options {
     pub on_progress: Option<ProgressListener>,
     /// Receives the progress of the restarts of [`coffer_restart::roll`].
     pub on_restart: Option<RestartListener>,
+    /// What those restarts share with the other rollouts of the process.
+    pub restart_readings: SharedReadings,
     /// The copies that earlier traces with `follow_copies` have found.
     pub(crate) copies: Arc<Memory>,
     /// The Secrets whose deletion is no problem once nothing uses them.
@@ -126,6 +128,7 @@ impl Options {
             connection_flags: Vec::new(),
             on_progress: None,
             on_restart: None,
+            restart_readings: SharedReadings::default(),
             copies: Arc::default(),
             departed: BTreeMap::new(),
         }
@@ -172,6 +175,7 @@ impl Options {
         options.is_rotation = self.rotation_start.is_some();
         options.connection_flags.clone_from(&self.connection_flags);
         options.on_restart.clone_from(&self.on_restart);
+        options.readings = self.restart_readings.clone();
         options.node_caches = self.copies.node_caches.clone();
         options.observer = self.value_search.clone().map(|it| it as Arc<dyn ContentObserver>);
         options

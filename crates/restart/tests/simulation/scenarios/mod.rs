@@ -8,6 +8,7 @@
 //! has each workload with its action.
 
 mod argo;
+mod crowd;
 mod halts;
 mod order;
 mod reports;
@@ -19,7 +20,7 @@ use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::target;
 use coffer_inventory::text::time;
 use coffer_lang::label_selector::LabelSelector;
-use coffer_restart::{Reports, Request, roll, status};
+use coffer_restart::{Reports, Request, SharedReadings, roll, status};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use serde_json::{Value as Json, json};
 use tokio::runtime::{Builder, Runtime};
@@ -113,13 +114,15 @@ impl Workload {
 struct Scenario {
     run: Run,
     runtime: Runtime,
+    /// What the rotations share, because one operator runs them all.
+    readings: SharedReadings,
 }
 
 impl Scenario {
     /// A cluster in which no controller runs, and which has no record yet.
     fn unrecorded(workloads: Vec<Workload>) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        Self { run: Run::new(&[], workloads), runtime }
+        Self { run: Run::new(&[], workloads), runtime, readings: SharedReadings::default() }
     }
 
     fn with_controller(workloads: Vec<Workload>) -> Self {
@@ -229,6 +232,7 @@ impl Scenario {
                 ("--dry-run", _) => request.dry_run = true,
                 ("--rotation", pace) => {
                     options.is_rotation = true;
+                    options.readings = self.readings.clone();
                     request.keeps_windows = pace == "paced";
                 }
                 ("--max-parallel", limit) => request.max_parallel = limit.parse().unwrap(),

@@ -239,6 +239,12 @@ fn in_value(key: &str, hint: Hint, text: &[u8], pem: &Pem) -> Vec<Item> {
     items
 }
 
+/// The values of the credentials inside a text, whatever its key.
+pub(super) fn inner_values(text: &[u8]) -> Vec<SecretBytes> {
+    let tokens = validity::jwts(text).take(MAX_EACH).map(|(token, _)| token.to_vec().into());
+    tokens.chain(embedded(text, false).into_iter().map(|it| it.value)).collect()
+}
+
 /// The credentials inside a URL, a connection string or a configuration file. In a program, only a string can be one.
 fn embedded(text: &[u8], is_program: bool) -> Vec<Item> {
     let found = within_limit(text, MAX_CANDIDATES);

@@ -71,14 +71,18 @@ fn respond(objects: &[Stored], path: &str) -> Option<Json> {
     }
 }
 
-async fn trace_with(objects: Vec<Stored>, options: &Options) -> Trace {
+fn client(objects: Vec<Stored>) -> Client {
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
         let absent = (404, json!({"status": "Failure", "code": 404, "reason": "NotFound"}));
         let (code, body) = respond(&objects, request.uri().path()).map_or(absent, |it| (200, it));
         let body = kube::client::Body::from(body.to_string().into_bytes());
         std::future::ready(http::Response::builder().status(code).body(body))
     });
-    report(&Client::new(service, "ns"), "ns", &["db".to_owned()], options).await.unwrap().items.remove(0)
+    Client::new(service, "ns")
+}
+
+async fn trace_with(objects: Vec<Stored>, options: &Options) -> Trace {
+    report(&client(objects), "ns", &["db".to_owned()], options).await.unwrap().items.remove(0)
 }
 
 async fn trace(objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
@@ -186,6 +190,8 @@ async fn an_isolated_search_finds_a_whole_long_value_and_names_it_nowhere() {
         (&url, LONG),
         (&url, &format!("jdbc:postgresql://pool/shop?user=app&password={LONG}")),
         (LONG, &format!("Server=db;Pwd={LONG};")),
+        (LONG, &format!("[api]\nurl = https://api.example.test\ntoken = {LONG}\ntimeout = 30\n")),
+        (LONG, &format!(r#"{{"db": {{"password": "{LONG}"}}, "smtp": {{"password": "short"}}}}"#)),
         (symbols, symbols),
         (symbols, &format!("mysql://app:{}@db", symbols.replace('@', "%40"))),
     ] {
@@ -201,12 +207,63 @@ async fn an_isolated_search_finds_a_whole_long_value_and_names_it_nowhere() {
 }
 
 #[tokio::test]
+async fn a_password_that_is_about_to_end_is_old_in_an_isolated_search() {
+    let options = Options {
+        follow_copies: true,
+        isolation: Some(Isolation::new("ns")),
+        value_search: Some(Arc::new(ValueSearch::new(Vec::new()).ending(vec![LONG.to_owned().into()]))),
+        ..Options::new(Arc::new(SystemClock::new()))
+    };
+    let objects = ["ns", "far"].map(|namespace| secret(namespace, LONG, 1, json!({})));
+    let copies = trace_with(objects.into(), &options).await.hidden_copies;
+    assert_eq!(Vec::from_iter(copies.into_values()), [CopiedValue::Old]);
+}
+
+#[tokio::test]
+async fn a_leaked_value_is_used_by_a_cron_job_between_its_runs() {
+    let pod = json!({"spec": {"containers": [{"name": "c", "envFrom": [{"secretRef": {"name": "db"}}]}]}});
+    let cron_job = json!({"metadata": {"namespace": "ns", "name": "export"},
+        "spec": {"jobTemplate": {"spec": {"template": pod}}}});
+    let client = client(vec![secret("ns", LONG, 1, json!({})), ("cronjobs", cron_job)]);
+    let values = crate::Value::from_file(LONG.as_bytes()).unwrap();
+    let found = crate::locate(&client, "ns", &values, &Options::new(Arc::new(SystemClock::new()))).await;
+    assert_eq!(found.locations[0].workloads, ["CronJob/export"]);
+}
+
+#[tokio::test]
+async fn a_pod_that_reads_only_the_host_holds_no_rotation() {
+    for (key, holds) in [("host", false), ("token", true)] {
+        let mut rotated = secret("ns", NEW, CHANGE, json!({}));
+        rotated.1["data"]["host"] = BASE64_STANDARD.encode("db").into();
+        let host = json!({"manager": "first", "time": text::time(1), "fieldsV1": {"f:data": {"f:host": {}}}});
+        rotated.1["metadata"]["managedFields"].as_array_mut().unwrap().push(host);
+
+        // The pod has started after the change, and is not ready.
+        let variable = json!({"name": "A", "valueFrom": {"secretKeyRef": {"name": "db", "key": key}}});
+        let started = text::time(CHANGE + 10);
+        let pod = json!({"metadata": {"namespace": "ns", "name": "p", "creationTimestamp": started},
+            "spec": {"containers": [{"name": "c", "env": [variable]}]},
+            "status": {"conditions": [{"type": "Ready", "status": "False"}],
+                "containerStatuses": [{"name": "c", "state": {"running": {"startedAt": started}}}]}});
+        let found = trace(vec![rotated, ("pods", pod)], None).await;
+        assert_eq!(found.consumers[0].verdict != Verdict::Current, holds, "{key}");
+    }
+}
+
+#[tokio::test]
 async fn a_prefix_a_part_or_a_short_value_looks_like_a_wrong_guess() {
     let url = format!("postgres://app:{LONG}@db/shop");
     let weak = "postgres://app:hunter-22@db/shop";
     let fillers = ["1", "2", "3", "4"].map(|it| it.repeat(20));
     let among_many = Vec::from_iter(fillers.iter().map(String::as_str).chain([LONG]));
-    let cases: [(&[&str], &str); 10] = [
+    let file = format!("[api]\ntoken = {LONG}&more\n");
+    let weak_file = "[api]\nurl = https://api.example.test\ntoken = hunter-22";
+    let cases: [(&[&str], &str); 15] = [
+        (&[LONG], &file),
+        (&[&LONG[1..]], &file),
+        (&["hunter-22"], weak_file),
+        (&[weak_file], weak_file),
+        (&["--requirepass=hunter2"], "--requirepass=hunter2"),
         (&[&LONG[..LONG.len() - 1]], LONG),
         (&[&LONG[1..]], LONG),
         (&[&LONG[..19]], &LONG[..19]),

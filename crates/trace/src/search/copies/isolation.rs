@@ -11,8 +11,8 @@
 //! | Another declared copy that an ExternalSecret or a PushSecret writes | Until that has synced since the change or its push, and the pods are current. With a pinned version, until you acknowledge it. |
 //! | Another mirror, or a Secret that this rotation has named before | Until the rotated keys have changed in it, or any key if it has other names, and its pods are current |
 //! | An object that refers to the Secret by name | Until you acknowledge it |
-//! | A Secret, a ConfigMap or a pod's variable with a whole value | Until it has lost the earlier value, and its pods are current |
-//! | A hand-made copy of a short value, or inside a longer text | Never, so it loses its credential. |
+//! | A Secret, a ConfigMap or a pod spec with a whole value, also as a credential inside a URL or a file | Until it has lost the earlier value, and its pods are current |
+//! | A hand-made copy of a short value, an encoded one, or one in a text that does not mark it as a credential | Never, so it loses its credential. |
 //!
 //! At most four whole values are compared for each credential, first those whose keys name a credential, and those of
 //! at most eight earlier credentials. A deadline or an emergency overrides the wait.

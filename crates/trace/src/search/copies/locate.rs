@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Scope, Search};
+use coffer_inventory::references::Usage;
 use coffer_inventory::secret::Secret;
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 use coffer_model::json::{members, string};
-use coffer_runtime::api::{ObjectKey, PODS, SECRETS};
+use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::terminal::count;
 use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -56,7 +57,7 @@ pub struct Location {
     pub object: String,
     /// The keys or top-level fields that contain the value, and the name of kubectl's annotation if that does.
     pub keys: Vec<String>,
-    /// For a Secret, the workloads whose pods use it.
+    /// For a Secret, the workloads whose pods or pod templates use it.
     pub workloads: Vec<String>,
     /// Whether it is one of Coffer's own records.
     pub internal: bool,
@@ -125,13 +126,11 @@ pub fn locate<'a>(
         let mut locations = Vec::new();
         let mut not_checked = BTreeSet::new();
         for group in found.chunk_by(|one, other| one.0 == other.0 && one.1.namespace == other.1.namespace) {
-            let resources: &[_] = if group[0].0 == SECRETS.kind {
-                &[PODS, kinds::REPLICA_SETS, kinds::EXTERNAL_SECRETS]
-            } else {
-                &[]
-            };
-            let inventory = Inventory::read(client, &*options.clock, &group[0].1.namespace, resources).await;
-            if inventory.failure(&PODS).is_some() {
+            let others = [kinds::REPLICA_SETS, kinds::ROLLOUTS, kinds::EXTERNAL_SECRETS];
+            let mut resources = [&kinds::PROGRAMS[..], &others].concat();
+            resources.retain(|_| group[0].0 == SECRETS.kind);
+            let inventory = Inventory::read(client, &*options.clock, &group[0].1.namespace, &resources).await;
+            if kinds::PROGRAMS.iter().any(|it| inventory.failure(it).is_some()) {
                 not_checked.insert("the users of some Secrets".to_owned());
             }
             locations.extend(group.iter().map(|(kind, key, keys)| {
@@ -246,12 +245,12 @@ fn next_step(
 }
 
 fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {
-    let workloads: BTreeSet<ObjectRef> = inventory
-        .users(key)
-        .into_iter()
-        .filter(|pod| !pod.finished)
-        .map(|pod| pod.workload.clone())
-        .collect();
+    let pods = inventory.users(key).into_iter().filter(|pod| !pod.finished);
+    let running = pods.map(|pod| pod.cron_job().unwrap_or_else(|| pod.workload.clone()));
+    let referrers = inventory.references(key, None);
+    let templates = referrers.iter().filter(|it| matches!(it.usage, Usage::PodTemplate(_)));
+    let workloads =
+        BTreeSet::from_iter(running.chain(templates.map(|it| inventory.workload(it.object).clone())));
     Location {
         namespace: key.namespace.clone(),
         object: format!("{kind}/{}", key.name),

@@ -683,7 +683,7 @@ impl ValueSearch {
 
         let retained = subject.secret.iter().flat_map(|it| it.lifetimes.retained.iter().rev());
         let present = subject.secret.as_ref().map(|it| &it.data);
-        needles.whole = WholeValues::new(&needles, present, replaced.iter().chain(retained));
+        needles.whole = WholeValues::new(&needles, present, replaced.iter().chain(retained), &self.ending);
 
         // Record the names of the Secret's own keys that contain a value, so that reports hide them.
         let former = subject.secret.iter().flat_map(|it| &it.predecessors);

@@ -1,26 +1,21 @@
 //! The comparison of whole values, which is the only one between an isolated namespace and the others. Pure.
 //!
 //! The namespace chooses its values, so each comparison tests a guess. A search for parts would let it guess a secret
-//! byte by byte, and one for short values from a dictionary.
+//! byte by byte, and one for short values from a dictionary. [`complete`] says what a whole value is.
 
 use std::collections::HashSet;
 
-use coffer_inventory::credentials::{self, Clue};
+use coffer_inventory::credentials::complete::{self, MIN_BYTES};
 use coffer_inventory::words::names_credential;
 use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
-use memchr::memmem;
 
 use super::{Needle, Needles, key_of};
 
-/// The length of the shortest value that is compared.
-const MIN_BYTES: usize = 20;
 /// The most values of one credential that are compared.
 const MAX_VALUES: usize = 4;
 /// The most earlier credentials of one Secret that are compared.
 const MAX_CREDENTIALS: usize = 8;
-/// One of these marks a text with `USER:PASSWORD@` as a connection string. A random password can have that form too.
-const ADDRESS_MARKS: [&str; 3] = ["://", "@tcp(", "@unix("];
 
 /// Which value of a Secret another object has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,11 +35,12 @@ pub(crate) struct WholeValues {
 
 impl WholeValues {
     /// Chooses among the `needles` of a Secret with the `present` data. `earlier` has its replaced credentials, the
-    /// newest first.
+    /// newest first, and `ending` the current passwords that count as old.
     pub(super) fn new<'a>(
         needles: &Needles,
         present: Option<&SecretMap>,
         earlier: impl Iterator<Item = &'a SecretMap>,
+        ending: &[SecretBytes],
     ) -> Self {
         let is_current = |value: &Needle| needles.places_of(value).next().is_some();
         let old: HashSet<_> = needles.old.iter().map(|(_, value)| value).collect();
@@ -59,9 +55,10 @@ impl WholeValues {
             entries.partition(|(key, _)| replaced.contains(&key.as_str()));
         let entries = if changed.is_empty() { others } else { changed };
 
+        let ending = ending.iter().flat_map(whole_values).take(MAX_VALUES);
         Self {
             current: choose(entries.into_iter(), is_current),
-            old: credentials.take(MAX_CREDENTIALS).flatten().collect(),
+            old: credentials.take(MAX_CREDENTIALS).flatten().chain(ending).collect(),
         }
     }
 
@@ -94,21 +91,8 @@ fn choose<'a>(
     chosen
 }
 
-/// The entire content of a key, and the passwords of the connection strings in it. A text with a short password
-/// does not count itself, because the rest of it is usually known.
+/// The complete, long credentials that a value is or contains.
 fn whole_values(bytes: &SecretBytes) -> Vec<Needle> {
-    let text = bytes.expose();
-    let has_address = ADDRESS_MARKS.iter().any(|mark| memmem::find(text, mark.as_bytes()).is_some());
-    let is_password = |clue: &Clue| match clue {
-        Clue::Login | Clue::User => has_address,
-        Clue::Name(name) => ["password", "pwd"].iter().any(|it| name.to_lowercase().ends_with(it)),
-        Clue::Directive(_) | Clue::Quotes => false,
-    };
-    let long = |bytes: &[u8]| Needle::new(bytes).ok().filter(|it| MIN_BYTES <= it.0.len());
-
-    let passwords =
-        credentials::within(text).into_iter().filter(|(clue, it)| is_password(clue) && !it.is_empty());
-    let passwords = Vec::from_iter(passwords.map(|(_, it)| long(it.expose())));
-    let entire = long(text).filter(|_| passwords.iter().all(Option::is_some));
-    passwords.into_iter().flatten().chain(entire).collect()
+    let needles = complete::values(bytes.expose()).into_iter().filter_map(|it| Needle::new(it.expose()).ok());
+    needles.filter(|it| MIN_BYTES <= it.0.len()).collect()
 }

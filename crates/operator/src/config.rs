@@ -22,7 +22,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_providers::contract::{Ambient, Calls, Generator, Provider};
+use coffer_providers::contract::{Ambient, Calls, GeneratorKind, Provider};
 use coffer_providers::registry;
 use coffer_resolver::{Resolver, TrustedNamespaces};
 use coffer_runtime::api::Api;
@@ -84,7 +84,7 @@ pub struct OperatorConfig {
     /// ambient credentials.
     pub ambient: Option<Ambient>,
     /// The generators; by default, all that are built in.
-    pub generators: Vec<Arc<dyn Generator>>,
+    pub generators: Vec<GeneratorKind>,
     /// `--enable-push-secret-reconciler`: whether PushSecrets are served.
     pub push_secrets: bool,
     /// `--enable-cluster-push-secret-reconciler`: whether ClusterPushSecrets are served.
@@ -156,7 +156,7 @@ impl OperatorConfig {
             leader_election: None,
             synced: CancellationToken::new(),
             ambient: None,
-            generators: registry::generators().into_iter().map(|entry| entry.generator).collect(),
+            generators: registry::generators(),
             push_secrets: true,
             cluster_push_secrets: true,
             cluster_external_secrets: true,

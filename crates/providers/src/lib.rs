@@ -20,7 +20,6 @@
 // Providers share helpers, of which a smaller build uses only some. The default build finds those that none uses.
 #![cfg_attr(not(feature = "default"), allow(dead_code, unused_imports))]
 
-pub mod absence;
 pub mod budget;
 pub mod catalog;
 pub mod client;
@@ -28,7 +27,7 @@ pub mod contract;
 pub mod credentials;
 pub mod denial;
 pub mod duration;
-pub mod generators;
+mod generators;
 mod go_json;
 pub mod https;
 pub mod json;
@@ -46,5 +45,5 @@ use contract::Provider;
 
 /// Every provider that is built in.
 pub fn all() -> Vec<std::sync::Arc<dyn Provider>> {
-    registry::stores().into_iter().map(|entry| entry.provider).collect()
+    registry::stores().into_iter().map(|entry| entry.provider.clone()).collect()
 }

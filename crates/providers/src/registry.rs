@@ -2,98 +2,74 @@
 
 use std::sync::{Arc, LazyLock};
 
-use schemars::generate::SchemaSettings;
-use schemars::{JsonSchema, Schema};
+use schemars::Schema;
 use serde_json::Value as Json;
 
-use crate::contract::{Generator, GeneratorBackend, Provider, Selectors, StoreBackend};
+use crate::contract::{
+    Evidence, GeneratorKind, Operation, OwnIdentity, Provider, Selectors, StoreBackend, Tested, schema,
+};
 
-/// Lists the backends whose Cargo feature is enabled.
-macro_rules! entries {
-    ($entry:ident; $($feature:literal => $backend:expr,)*) => {
-        vec![$(#[cfg(feature = $feature)] $entry::new($backend),)*]
+/// A store or generator that Coffer implements.
+pub(crate) struct Listed<T> {
+    /// Its key in `spec.provider`, or its kind.
+    pub(crate) name: &'static str,
+    pub(crate) feature: &'static str,
+    /// `None` if this build lacks the feature.
+    pub(crate) built: Option<T>,
+}
+
+/// Lists implementations as `NAME if FEATURE => VALUE`, and passes the values of the enabled features to `$entry`.
+macro_rules! listed {
+    ($entry:path; $($name:literal if $feature:literal => $value:expr,)*) => {
+        vec![$({
+            #[cfg(feature = $feature)]
+            let built = Some($entry($value));
+            #[cfg(not(feature = $feature))]
+            let built = None;
+            $crate::registry::Listed { name: $name, feature: $feature, built }
+        },)*]
     };
 }
+pub(crate) use listed;
 
-/// The built-in stores. `entries!` includes each only if the Cargo feature before its arrow is enabled.
-pub fn stores() -> Vec<StoreEntry> {
-    entries! { StoreEntry;
-        "akeyless" => crate::stores::akeyless::Akeyless,
-        "aws" => crate::stores::aws::Aws,
-        "azurekv" => crate::stores::azurekv::AzureKeyVault,
-        "barbican" => crate::stores::barbican::Barbican,
-        "beyondtrust" => crate::stores::beyondtrust::BeyondTrust,
-        "beyondtrustworkloadcredentials" => crate::stores::beyondtrust_workload::BeyondTrustWorkload,
-        "bitwarden" => crate::stores::bitwarden::Bitwarden,
-        "chef" => crate::stores::chef::Chef,
-        "cloudrusm" => crate::stores::cloudru::CloudRu,
-        "conjur" => crate::stores::conjur::Conjur,
-        "crd" => crate::stores::crd::Crd,
-        "delinea" => crate::stores::delinea::Delinea,
-        "doppler" => crate::stores::doppler::Doppler,
-        "dvls" => crate::stores::dvls::Dvls,
-        "fake" => crate::stores::fake::Fake,
-        "fortanix" => crate::stores::fortanix::Fortanix,
-        "gcpsm" => crate::stores::gcpsm::GcpSecretManager,
-        "github" => crate::stores::github::GitHub,
-        "gitlab" => crate::stores::gitlab::GitLab,
-        "ibm" => crate::stores::ibm::Ibm,
-        "infisical" => crate::stores::infisical::Infisical,
-        "keepersecurity" => crate::stores::keeper::Keeper,
-        "kubernetes" => crate::stores::kubernetes::Kubernetes,
-        "nebiusmysterybox" => crate::stores::nebius::MysteryBox,
-        "ngrok" => crate::stores::ngrok::Ngrok,
-        "onboardbase" => crate::stores::onboardbase::Onboardbase,
-        "onepassword" => crate::stores::onepassword::OnePassword,
-        "onepasswordsdk" => crate::stores::onepassword_sdk::OnePasswordSdk,
-        "openbao" => crate::stores::open_bao::OpenBao,
-        "oracle" => crate::stores::oracle::Oracle,
-        "ovh" => crate::stores::ovh::Ovh,
-        "passbolt" => crate::stores::passbolt::Passbolt,
-        "passworddepot" => crate::stores::password_depot::PasswordDepot,
-        "previder" => crate::stores::previder::Previder,
-        "pulumi" => crate::stores::pulumi::Pulumi,
-        "scaleway" => crate::stores::scaleway::Scaleway,
-        "secretserver" => crate::stores::secret_server::SecretServer,
-        "senhasegura" => crate::stores::senhasegura::Senhasegura,
-        "vault" => crate::stores::vault::Vault,
-        "volcengine" => crate::stores::volcengine::Volcengine,
-        "webhook" => crate::stores::webhook::Webhook,
-        "yandexcertificatemanager" => crate::stores::yandex::CertificateManager,
-        "yandexlockbox" => crate::stores::yandex::Lockbox,
-    }
+pub(crate) static STORES: LazyLock<Vec<Listed<StoreEntry>>> = LazyLock::new(crate::stores::all);
+pub(crate) static GENERATORS: LazyLock<Vec<Listed<GeneratorKind>>> = LazyLock::new(crate::generators::all);
+
+/// The built-in stores, sorted by key.
+pub fn stores() -> Vec<&'static StoreEntry> {
+    STORES.iter().filter_map(|it| it.built.as_ref()).collect()
 }
 
-/// The built-in generators.
-pub fn generators() -> Vec<GeneratorEntry> {
-    entries! { GeneratorEntry;
-        "access-key" => crate::generators::access_key::AccessKey,
-        "acr" => crate::generators::acr::AcrAccessToken,
-        "beyondtrust-dynamic-secret" => crate::generators::beyondtrust_dynamic_secret::BeyondTrustDynamicSecret,
-        "cloudsmith" => crate::generators::cloudsmith::CloudsmithAccessToken,
-        "database-login" => crate::generators::database_login::DatabaseLogin,
-        "ecr" => crate::generators::ecr::EcrAuthorizationToken,
-        "fake" => crate::generators::fake::Fake,
-        "gcr" => crate::generators::gcr::GcrAccessToken,
-        "github-token" => crate::generators::github_token::GithubAccessToken,
-        "gitlab-deploy-token" => crate::generators::gitlab_deploy_token::GitlabDeployToken,
-        "grafana" => crate::generators::grafana::Grafana,
-        "http-credential" => crate::generators::http_credential::HttpCredential,
-        "mfa" => crate::generators::mfa::Mfa,
-        "password" => crate::generators::password::Password,
-        "quay" => crate::generators::quay::QuayAccessToken,
-        "sshkey" => crate::generators::ssh_key::SshKey,
-        "sts" => crate::generators::sts::StsSessionToken,
-        "uuid" => crate::generators::uuid::Uuid,
-        "vault-dynamic-secret" => crate::generators::vault_dynamic_secret::VaultDynamicSecret,
-        "webhook" => crate::generators::webhook::Webhook,
-    }
+/// The built-in generators, sorted by kind.
+pub fn generators() -> Vec<GeneratorKind> {
+    GENERATORS.iter().filter_map(|it| it.built.clone()).collect()
+}
+
+fn find<T>(all: &'static [Listed<T>], name: &str) -> Option<&'static T> {
+    all.iter().find(|it| it.name == name)?.built.as_ref()
 }
 
 /// The built-in store with this key in `spec.provider`.
 pub fn store(key: &str) -> Option<Arc<dyn Provider>> {
-    static STORES: LazyLock<Vec<Arc<dyn Provider>>> = LazyLock::new(crate::all);
-    STORES.iter().find(|provider| provider.key() == key).cloned()
+    Some(find(&STORES, key)?.provider.clone())
+}
+
+/// The built-in generator of this kind.
+pub fn generator(kind: &str) -> Option<GeneratorKind> {
+    find(&GENERATORS, kind).cloned()
+}
+
+/// How the built-in store with this key proves that a secret does not exist. `None` if it cannot be read.
+pub fn absence(key: &str) -> Option<Evidence> {
+    find(&STORES, key).filter(|it| it.operations.contains(&Operation::Read)).map(|it| it.absence)
+}
+
+/// The part of `spec` that may log in with the operator's own identity. `kind` is a store's key or a generator's kind.
+pub(crate) fn own_identity(kind: &str, spec: &Json) -> Option<OwnIdentity> {
+    match find(&STORES, kind) {
+        Some(store) => (store.own_identity)(spec),
+        None => (find(&GENERATORS, kind)?.own_identity)(spec),
+    }
 }
 
 /// The address of a store for display, without a user name, password or query. It opens no connection.
@@ -110,12 +86,7 @@ pub fn locate(key: &str, spec: &Json, remote_key: &str) -> Option<String> {
     store(key)?.locate(spec, remote_key)
 }
 
-/// The built-in generator of this kind.
-pub fn generator(kind: &str) -> Option<Arc<dyn Generator>> {
-    generators().into_iter().map(|entry| entry.generator).find(|generator| generator.kind() == kind)
-}
-
-/// A store and its schema.
+/// A store, and what it declares about itself.
 pub struct StoreEntry {
     /// The implementation.
     pub provider: Arc<dyn Provider>,
@@ -123,31 +94,22 @@ pub struct StoreEntry {
     pub selectors: &'static [Selectors],
     /// Builds the schema of its spec, without references.
     pub schema: fn() -> Schema,
+    pub(crate) operations: &'static [Operation],
+    pub(crate) tested: Tested,
+    absence: Evidence,
+    own_identity: fn(&Json) -> Option<OwnIdentity>,
 }
 
 impl StoreEntry {
-    /// Creates the entry of a store, with the schema of its spec.
-    pub fn new<B: StoreBackend>(backend: B) -> Self {
-        Self { provider: Arc::new(backend), selectors: B::SELECTORS, schema: schema::<B::Spec> }
+    pub(crate) fn new<B: StoreBackend>(backend: B) -> Self {
+        Self {
+            provider: Arc::new(backend),
+            selectors: B::SELECTORS,
+            schema: schema::<B::Spec>,
+            operations: B::OPERATIONS,
+            tested: B::TESTED,
+            absence: B::ABSENCE,
+            own_identity: B::own_identity,
+        }
     }
-}
-
-/// A generator and its schema.
-pub struct GeneratorEntry {
-    /// The implementation.
-    pub generator: Arc<dyn Generator>,
-    /// Builds the schema of its spec, without references.
-    pub schema: fn() -> Schema,
-}
-
-impl GeneratorEntry {
-    /// Creates the entry of a generator, with the schema of its spec.
-    pub fn new<B: GeneratorBackend>(backend: B) -> Self {
-        Self { generator: Arc::new(backend), schema: schema::<B::Spec> }
-    }
-}
-
-fn schema<T: JsonSchema>() -> Schema {
-    let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
-    settings.into_generator().into_root_schema_for::<T>()
 }

@@ -1,6 +1,7 @@
 //! `coffer providers`.
 
 use coffer_providers::catalog::{self, Entry, Status};
+use coffer_providers::contract::Witness;
 use coffer_types::terminal::columns;
 use serde::Serialize;
 
@@ -38,7 +39,7 @@ fn table(noun: &str, entries: &[Entry]) -> String {
     for (status, label) in [(Status::Available, "available"), (Status::NotBuilt, "not in this build")] {
         for entry in entries.iter().filter(|entry| entry.status == status) {
             let operations: Vec<&str> = entry.operations.iter().map(|operation| operation.as_str()).collect();
-            let witness = entry.witness.summary();
+            let witness = entry.witness.map_or("", Witness::summary);
             rows.push([entry.name, label, &operations.join(", "), witness].map(str::to_owned).to_vec());
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::eso::store::StoreKey;
-use coffer_providers::contract::{Ambient, Generator};
+use coffer_providers::contract::{Ambient, GeneratorKind};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_resolver::{Lookup as _, Resolver};
@@ -48,7 +48,7 @@ pub(crate) struct Settings {
     pub(crate) record_source_versions: bool,
     pub(crate) record_key_changes: bool,
     pub(crate) ambient: Option<Ambient>,
-    pub(crate) generators: Vec<Arc<dyn Generator>>,
+    pub(crate) generators: Vec<GeneratorKind>,
     pub(crate) rotations: Option<Rotations>,
     pub(crate) login_check_interval: Duration,
     pub(crate) login_check_hosts: Vec<String>,

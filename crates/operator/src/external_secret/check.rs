@@ -204,7 +204,7 @@ fn delay_of(object: &ExternalSecret, spec: &Spec, changes: &[Change]) -> Option<
         if let Ok(Probe::Generated(resolved, values)) = &change.new {
             // By default, the credential that this one replaces has only a third of its lifetime left.
             let limit = change.lifetime.map_or(Duration::MAX, |it| it / 4);
-            let length = resolved.generator().delivery_delay(resolved.spec()).min(limit);
+            let length = resolved.properties().delivery_delay.min(limit);
             if !length.is_zero() {
                 delayed.push((length, hash::data_hash(values)));
             }

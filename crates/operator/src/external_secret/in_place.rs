@@ -63,8 +63,8 @@ impl Controller {
 
         // That it logs in shows that this is the right account. A rejected one may be replaced on request.
         let is_emergency = self.has_leaked_credential(object);
-        let may_replace_rejected = !is_held
-            || is_issued && (is_emergency || resolved.generator().replaces_rejected(resolved.spec()));
+        let may_replace_rejected =
+            !is_held || is_issued && (is_emergency || resolved.properties().replaces_rejected);
         let outcome = match &present {
             Some(login) => resolved.check(login, &self.login_context(object).provider).await,
             None => None,

@@ -200,7 +200,7 @@ impl Controller {
                 .filter(|it| issuer.relation(it) == Relation::SameServer)
                 .filter(|it| it.spec()["database"] == issuer.spec()["database"])
                 .unwrap_or(&issuer);
-            let replaces_rejected = present.is_some_and(|it| it.generator().replaces_rejected(it.spec()));
+            let replaces_rejected = present.is_some_and(|it| it.properties().replaces_rejected);
             probes.push((Probe::Generated(login_generator.clone(), entry.values.clone()), replaces_rejected));
         }
         probes.extend(annotated.map(|probe| (probe, false)));

@@ -14,7 +14,7 @@ use coffer_providers::contract::Relation;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use serde_json::Value as Json;
 
-use super::{CLUSTER_GENERATORS, Resolved, Unresolved, find, read_manifest};
+use super::{CLUSTER_GENERATORS, Parsed, Resolved, Unresolved, find, read_manifest};
 use crate::context::shared::Shared;
 use crate::context::view::View;
 
@@ -49,7 +49,7 @@ async fn read(view: &View, name: &str) -> Result<(Resolved, Vec<Namespaces>), Un
 
     let mut resolved =
         Resolved::new(find(view, &outer.kind, CLUSTER_GENERATORS.kind)?, &outer.into_inner()?, settings);
-    if resolved.generator.shares_administrator(resolved.spec()) {
+    if resolved.properties().shares_administrator {
         resolved.shares_administrator = true;
         resolved.resource[ORIGIN] = name.into();
     }
@@ -70,6 +70,7 @@ impl Resolved {
         }
         let known = shared.shared_administrators.lock().get(name).cloned().unwrap_or_default();
         if let Some(spec) = known.into_iter().find(|it| self.has_same_server(it)) {
+            self.parsed = Parsed::new(self.parsed.kind.clone(), &spec);
             self.resource["spec"] = spec;
             self.shares_administrator = true;
             self.is_cluster_wide = true;
@@ -80,8 +81,8 @@ impl Resolved {
     /// Whether `spec` shares an administrator for the same server as this generator. A tenant chooses the recorded kind
     /// too, so that kind has to be one that can share it.
     fn has_same_server(&self, spec: &Json) -> bool {
-        self.generator.shares_administrator(spec)
-            && self.generator.relation(self.spec(), spec) == Relation::SameServer
+        self.parsed.kind.parse(spec).is_ok_and(|it| it.properties().shares_administrator)
+            && self.parsed.kind.relation(self.spec(), spec) == Relation::SameServer
     }
 
     /// Caches the spec of a ClusterGenerator that shares its administrator, for later revocations. One commit can

@@ -1,5 +1,6 @@
 //! Resolves a `generatorRef` to the generator's spec and its implementation.
 
+mod calls;
 mod cluster;
 mod entries;
 pub(crate) mod settings;
@@ -9,7 +10,9 @@ use std::sync::{Arc, LazyLock};
 
 use coffer_model::eso::generator::{GROUP, GeneratorRef, VERSION, group_of};
 use coffer_model::{Labels, Object, eso};
-use coffer_providers::contract::{Author, Generator, ProviderContext, Relation, SecretMap};
+use coffer_providers::contract::{
+    Author, Generator, GeneratorKind, ProviderContext, ProviderError, Relation, SecretMap,
+};
 use coffer_providers::login::Outcome;
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
 use parking_lot::Mutex;
@@ -37,10 +40,22 @@ impl From<GeneratorName> for GeneratorRef {
     }
 }
 
+/// A spec as its kind has parsed it.
+struct Parsed {
+    kind: GeneratorKind,
+    generator: Result<Arc<dyn Generator>, ProviderError>,
+}
+
+impl Parsed {
+    fn new(kind: GeneratorKind, spec: &Json) -> Arc<Self> {
+        Arc::new(Self { generator: kind.parse(spec), kind })
+    }
+}
+
 /// A generator resource and its implementation.
 #[derive(Clone)]
 pub(crate) struct Resolved {
-    generator: Arc<dyn Generator>,
+    parsed: Arc<Parsed>,
     /// The generator's `apiVersion`, `kind` and `spec`, as a GeneratorState stores them.
     pub(crate) resource: Json,
     /// The object that the generator was read from. `None` if it is from a GeneratorState.
@@ -54,11 +69,12 @@ pub(crate) struct Resolved {
 }
 
 impl Resolved {
-    fn new(generator: Arc<dyn Generator>, spec: &Json, settings: Settings) -> Self {
-        let kind = generator.kind();
+    fn new(kind: GeneratorKind, spec: &Json, settings: Settings) -> Self {
+        let parsed = Parsed::new(kind, spec);
+        let kind = parsed.kind.name;
         let resource = json!({"apiVersion": resource(kind).api_version(), "kind": kind, "spec": spec});
         Self {
-            generator,
+            parsed,
             resource,
             name: None,
             shares_administrator: false,
@@ -70,7 +86,7 @@ impl Resolved {
     /// The generator that a GeneratorState has recorded in its `spec.resource`. `None` if its kind is unknown.
     pub(crate) fn recorded(view: &View, resource: &Json) -> Option<Self> {
         Some(Self {
-            generator: implementation(view, resource["kind"].as_str()?)?,
+            parsed: Parsed::new(implementation(view, resource["kind"].as_str()?)?, &resource["spec"]),
             resource: resource.clone(),
             name: None,
             shares_administrator: false,
@@ -94,16 +110,12 @@ impl Resolved {
         if self.kind() != present.kind() {
             return Relation::Unrelated;
         }
-        self.generator.relation(self.spec(), present.spec())
+        self.parsed.kind.relation(self.spec(), present.spec())
     }
 
     /// The generator's kind. For a ClusterGenerator, this is the kind that it wraps.
     pub(crate) fn kind(&self) -> &'static str {
-        self.generator.kind()
-    }
-
-    pub(crate) fn generator(&self) -> &dyn Generator {
-        &*self.generator
+        self.parsed.kind.name
     }
 
     pub(crate) fn spec(&self) -> &Json {
@@ -112,7 +124,7 @@ impl Resolved {
 
     /// Whether a new password of this generator ends the present one.
     pub(crate) fn changes_in_place(&self) -> bool {
-        self.generator.changes_in_place(self.spec())
+        self.properties().changes_in_place
     }
 
     /// A digest of the spec, if the generator calls a service. An edit can then mean another server or account.
@@ -146,7 +158,7 @@ impl Resolved {
 
     /// Tries to log in with `values`, which this generator has issued. `None` if it has no check.
     pub(crate) async fn check(&self, values: &SecretMap, context: &ProviderContext) -> Option<Outcome> {
-        let checked = self.generator.check(self.spec(), values, &self.context(context)).await;
+        let checked = self.check_login(values, &self.context(context)).await;
         checked.unwrap_or_else(|error| Some(Outcome::Unreachable(error.to_string())))
     }
 
@@ -193,7 +205,7 @@ pub(crate) async fn resolve(
     } else {
         let generator = find(view, &reference.kind, "generatorRef")?;
         let (spec, settings) =
-            read_manifest(view, &resource(generator.kind()), &ObjectKey::new(namespace, &reference.name))
+            read_manifest(view, &resource(generator.name), &ObjectKey::new(namespace, &reference.name))
                 .await?;
         Resolved::new(generator, &spec, settings)
     };
@@ -202,13 +214,13 @@ pub(crate) async fn resolve(
 }
 
 /// The implementation of `kind`. `named_by` is the field or object that names the kind, for the error message.
-fn find(view: &View, kind: &str, named_by: &str) -> Result<Arc<dyn Generator>, Unresolved> {
+fn find(view: &View, kind: &str, named_by: &str) -> Result<GeneratorKind, Unresolved> {
     implementation(view, kind)
         .ok_or_else(|| Unresolved::Unsupported(format!("{named_by} has unknown kind {kind}")))
 }
 
-fn implementation(view: &View, kind: &str) -> Option<Arc<dyn Generator>> {
-    view.settings.generators.iter().find(|generator| generator.kind() == kind).cloned()
+fn implementation(view: &View, kind: &str) -> Option<GeneratorKind> {
+    view.settings.generators.iter().find(|generator| generator.name == kind).cloned()
 }
 
 /// The resource of a generator kind. Its static plural is allocated once per implemented kind.

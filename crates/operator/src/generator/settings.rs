@@ -93,8 +93,10 @@ impl<'a> Manifest<'a> {
         let mut references = Vec::new();
         find_namespaces(spec, &mut vec!["generator".to_owned(), field.clone()], &mut references);
         references.retain(|(_, namespace)| Some(*namespace) != self.login_namespace());
-        let follows_namespaces =
-            || registry::generator(self.generator_kind()).is_some_and(|it| it.shares_administrator(spec));
+        let follows_namespaces = || {
+            let generator = registry::generator(self.generator_kind()).and_then(|kind| kind.parse(spec).ok());
+            generator.is_some_and(|it| it.properties().shares_administrator)
+        };
         if references.is_empty() || follows_namespaces() {
             return Vec::new();
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Generated, Generator, Lifetime, OpenSessions, ProviderContext, ProviderError,
+    Generated, Generator, GeneratorCapabilities, GeneratorKind, Lifetime, OpenSessions, ProviderContext,
+    ProviderError, Revoke,
 };
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -38,7 +39,10 @@ impl Tokens {
     /// Registers the kind Token, with one generator named `t`.
     pub(crate) fn install(world: &mut World) -> Arc<Self> {
         let tokens = Arc::new(Self::default());
-        world.options.generators.push(tokens.clone());
+        let shared = tokens.clone();
+        let parse =
+            move |spec: &Json| Ok(Arc::new(Token { tokens: shared.clone(), spec: spec.clone() }) as _);
+        world.options.generators.push(GeneratorKind::new("Token", parse));
         world.api.put("tokens", "ns", "t", json!({"spec": {}}));
         tokens
     }
@@ -49,16 +53,19 @@ impl Tokens {
     }
 }
 
-#[async_trait]
-impl Generator for Tokens {
-    fn kind(&self) -> &'static str {
-        "Token"
-    }
+/// One generator of the kind Token.
+struct Token {
+    tokens: Arc<Tokens>,
+    spec: Json,
+}
 
-    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
+#[async_trait]
+impl Generator for Token {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated, ProviderError> {
+        let spec = &self.spec;
         log_in(spec, context).await?;
         let (id, delay) = {
-            let ledger = &mut *self.0.lock();
+            let ledger = &mut *self.tokens.0.lock();
             ledger.issued += 1;
             ledger.live.push(ledger.issued);
             (ledger.issued, ledger.delay)
@@ -69,20 +76,27 @@ impl Generator for Tokens {
         let user = spec["user"].as_str().map(|user| ("user".to_owned(), format!("{user}-{id}").into()));
         let data = [("token".to_owned(), id.to_string().into())].into_iter().chain(user).collect();
         let mut issued = Generated::with_state(data, json!(id));
-        let lifetime = spec["seconds"].as_u64().map(seconds).or(self.0.lock().lifetime);
+        let lifetime = spec["seconds"].as_u64().map(seconds).or(self.tokens.0.lock().lifetime);
         issued.lifetime = lifetime.map(|it| Lifetime::until(context.clock().now() + it));
         Ok(issued)
     }
 
-    async fn cleanup(
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities { revoke: Some(self), ..GeneratorCapabilities::default() }
+    }
+}
+
+#[async_trait]
+impl Revoke for Token {
+    async fn revoke(
         &self,
-        spec: &Json,
         state: &Json,
         _sessions: OpenSessions,
         context: &ProviderContext,
     ) -> Result<(), ProviderError> {
+        let spec = &self.spec;
         log_in(spec, context).await?;
-        let mut ledger = self.0.lock();
+        let mut ledger = self.tokens.0.lock();
         if ledger.cannot_revoke {
             return Err(ProviderError::retryable("unavailable"));
         }

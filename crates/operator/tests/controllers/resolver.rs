@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Capabilities, Clients, Provider as _, ProviderContext, ProviderError, Scope, StoreBackend,
+    Capabilities, Clients, Operation, Provider as _, ProviderContext, ProviderError, Scope, StoreBackend,
+    Tested, Witness,
 };
 use coffer_providers::stores::fake::Fake;
 use serde_json::{Value as Json, json};
@@ -19,6 +20,8 @@ struct Echo;
 impl StoreBackend for Echo {
     const KEY: &'static str = "echo";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const TESTED: Tested = Tested { witness: Witness::Local, details: "this test." };
     type Spec = Json;
 
     fn validate(_: &Json, _: &Scope) -> Result<Vec<String>, ProviderError> {

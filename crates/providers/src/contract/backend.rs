@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
-use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, Schema};
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use super::context::namespace_required;
 use super::selecting::SelectingClient;
 use super::{
-    Address, Capabilities, Clients, Destination, Diagnosis, Document, EventSource, Find, Maintenance,
-    NameFilter, Provider, ProviderContext, Read, Rejection, RemoteKey, RemoteRef, Result, Scope, SecretMap,
-    SecretsClient, Selectors, Validation, parse,
+    Address, Capabilities, Clients, Destination, Diagnosis, Document, EventSource, Evidence, Find,
+    Maintenance, NameFilter, Operation, OwnIdentity, Provider, ProviderContext, Read, Rejection, RemoteKey,
+    RemoteRef, Result, Scope, SecretMap, SecretsClient, Selectors, Tested, Validation, parse,
 };
 
 /// A kind of external store. Every backend is also a [`Provider`].
@@ -29,6 +30,12 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// The fields of a reference or a search that its client applies, for each kind of store that a spec can
     /// describe. The others are rejected or applied before they reach the client.
     const SELECTORS: &'static [Selectors] = &[Selectors::KEY_ONLY];
+    /// What its stores can do. [`Self::CAPABILITIES`] differs where the External Secrets Operator reports less.
+    const OPERATIONS: &'static [Operation];
+    /// How a response proves that a key does not exist. The behaviour suite checks this against the server or mock.
+    const ABSENCE: Evidence = Evidence::UNSPECIFIC;
+    /// How the provider was verified.
+    const TESTED: Tested;
     /// Whether the External Secrets Operator maintains this provider.
     const MAINTENANCE: Maintenance = Maintenance::Maintained;
     /// Whether there is a server to connect to.
@@ -55,6 +62,11 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// A name of the secret at `key` that is the same for every spelling of the store and the key. It is only
     /// compared, and is needed only where there are several spellings.
     fn location(_spec: &Self::Spec, _key: &str) -> Option<String> {
+        None
+    }
+
+    /// The part of `spec`, which may be invalid, that makes a login use the operator's own identity.
+    fn own_identity(_spec: &Json) -> Option<OwnIdentity> {
         None
     }
 
@@ -193,6 +205,12 @@ impl<B: StoreBackend> Provider for B {
     fn kubernetes_secret(&self, spec: &Json, destination: &Destination) -> Option<(String, String)> {
         B::target_secret(&parse_spec::<B>(spec).ok()?, destination)
     }
+}
+
+/// The schema of a spec, without references.
+pub(crate) fn schema<T: JsonSchema>() -> Schema {
+    let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+    settings.into_generator().into_root_schema_for::<T>()
 }
 
 fn parse_spec<B: StoreBackend>(spec: &Json) -> Result<B::Spec> {

@@ -91,7 +91,7 @@ impl ProviderContext {
     #[must_use]
     pub fn with_spec(&self, kind: &str, spec: &serde_json::Value) -> Self {
         let mut inner = Inner::clone(&self.0);
-        inner.authority.field = crate::reliance::identity_field(kind, spec);
+        inner.authority.field = crate::registry::own_identity(kind, spec).map(|it| it.field);
         Self(Arc::new(inner))
     }
 

@@ -135,6 +135,11 @@ pub(crate) fn config(text: impl Into<String>) -> ProviderError {
     ProviderError::config(text.into())
 }
 
+/// Marks `error` as that of a key or property which is certainly missing, if it `is_certain`.
+pub(crate) fn absent_if(is_certain: bool, error: ProviderError) -> ProviderError {
+    if is_certain { error.absent() } else { error }
+}
+
 /// Parses a spec. The error starts with `prefix` and names the field, never its value.
 pub(crate) fn parse<T: DeserializeOwned>(spec: &Json, prefix: &str) -> Result<T> {
     serde_path_to_error::deserialize(spec).map_err(|error| invalid_field(prefix, &error))

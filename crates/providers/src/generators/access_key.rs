@@ -15,8 +15,9 @@ use serde_json::{Value as Json, json};
 
 use super::issuing::DeliveryDelay;
 use crate::contract::{
-    Cause, Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Relation, Result,
-    SecretMap, Survey, ValidCredential, config, parse,
+    Cause, CheckLogin, FindOriginal, Generated, Generator, GeneratorCapabilities, GeneratorKind, Inspect,
+    OpenSessions, Properties, ProviderContext, ProviderError, Relation, Result, Revoke, SecretMap, Survey,
+    Tested, ValidCredential, Witness, config, parse,
 };
 use crate::credentials::Trust;
 use crate::credentials::aws::iam::{Cloud, Keys, Listed, Store};
@@ -33,8 +34,12 @@ const SLOTS: usize = 2;
 const SPREADING: SignedDuration = SignedDuration::from_secs(30);
 const SPREADING_POLL: Duration = Duration::from_secs(2);
 
-/// The `AccessKey` generator.
-pub(crate) struct AccessKey;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "SeaweedFS 4.18, and moto 5.2.5 in place of AWS.";
+    GeneratorKind::of::<Spec>("AccessKey", Tested { witness: Witness::RealServer, details })
+        .with_own_identity(aws::own_identity)
+        .with_relation(relation)
+}
 
 /// Replaces the access key of a user of AWS IAM, or of an object store with the same API.
 #[derive(Deserialize, JsonSchema)]
@@ -133,14 +138,11 @@ async fn active(keys: &Keys<'_>) -> Result<Vec<Listed>> {
 }
 
 #[async_trait]
-impl GeneratorBackend for AccessKey {
-    const KIND: &'static str = "AccessKey";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let keys = spec.keys(context).await?;
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let keys = self.keys(context).await?;
         let listed =
-            keys.list().await.map_err(|failure| failure.error.context(&format!("user {:?}", spec.user)))?;
+            keys.list().await.map_err(|failure| failure.error.context(&format!("user {:?}", self.user)))?;
         let surplus = (listed.len() + 1).saturating_sub(SLOTS);
         for inactive in Vec::from_iter(listed.iter().filter(|it| !it.is_active()).take(surplus)) {
             keys.delete(&inactive.id).await?;
@@ -156,18 +158,41 @@ impl GeneratorBackend for AccessKey {
         Ok(Generated { state, ..data.into() })
     }
 
-    async fn try_login(spec: Spec, values: &SecretMap, context: &ProviderContext) -> Result<Option<Outcome>> {
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities {
+            check_login: Some(self),
+            revoke: Some(self),
+            inspect: Some(self),
+            find_original: Some(self),
+            ..GeneratorCapabilities::default()
+        }
+    }
+
+    fn properties(&self) -> Properties {
+        let default_delay = if self.endpoint.is_none() { SPREADING.unsigned_abs() } else { Duration::ZERO };
+        Properties {
+            account: Some(self.user.clone()),
+            delivery_delay: self.delivery_delay.map_or(default_delay, Duration::from),
+            replaces_rejected: self.replace_when_rejected,
+            ..Properties::default()
+        }
+    }
+}
+
+#[async_trait]
+impl CheckLogin for Spec {
+    async fn check_login(&self, values: &SecretMap, context: &ProviderContext) -> Result<Outcome> {
         let value = |key| {
             values.get(key).cloned().ok_or_else(|| config(format!("the generated values have no {key}")))
         };
         let key =
             aws::AccessKey { id: value(ID)?, secret: value(SECRET)?, session_token: None, expiry: None };
-        let cloud = spec.cloud(context).await?;
+        let cloud = self.cloud(context).await?;
         let clock = context.clock();
 
         let mut outcome = cloud.try_key(&key).await;
         if matches!(outcome, Outcome::Rejected(_))
-            && let Some(left) = spec.spreading_time(key.id.expose(), context).await
+            && let Some(left) = self.spreading_time(key.id.expose(), context).await
         {
             let end = clock.monotonic() + left;
             while matches!(outcome, Outcome::Rejected(_)) && clock.monotonic() < end {
@@ -175,17 +200,15 @@ impl GeneratorBackend for AccessKey {
                 outcome = cloud.try_key(&key).await;
             }
         }
-        Ok(Some(outcome))
+        Ok(outcome)
     }
+}
 
-    async fn release(
-        spec: Spec,
-        state: &Json,
-        _sessions: OpenSessions,
-        context: &ProviderContext,
-    ) -> Result<()> {
+#[async_trait]
+impl Revoke for Spec {
+    async fn revoke(&self, state: &Json, _sessions: OpenSessions, context: &ProviderContext) -> Result<()> {
         let State { id } = parse(state, "invalid state")?;
-        let keys = spec.keys(context).await?;
+        let keys = self.keys(context).await?;
         // Stores differ in their response to a key that is gone, so the list decides.
         let deactivated = keys.deactivate(&id).await;
         let listed = match keys.list().await {
@@ -202,33 +225,23 @@ impl GeneratorBackend for AccessKey {
             None => {
                 let why = format!(
                     "the user {:?} has no such key, but a renamed user or another account may",
-                    spec.user
+                    self.user
                 );
                 Err(config(why).caused_by(Cause::StaysValid))
             }
         }
     }
+}
 
-    fn account_of(spec: &Spec) -> Option<String> {
-        Some(spec.user.clone())
-    }
-
-    fn compare_specs(issued: &Json, present: &Json) -> Relation {
-        let is_unchanged = |field: &str| issued[field] == present[field];
-        match (is_unchanged("user"), is_unchanged("endpoint")) {
-            (true, true) => Relation::SameServer,
-            (true, false) => Relation::Moved,
-            (false, _) => Relation::Unrelated,
-        }
-    }
-
-    async fn survey_server(
-        spec: Spec,
+#[async_trait]
+impl Inspect for Spec {
+    async fn survey(
+        &self,
         state: &Json,
         _checks_issue: bool,
         context: &ProviderContext,
     ) -> Result<Option<Survey>> {
-        let keys = spec.keys(context).await?;
+        let keys = self.keys(context).await?;
         let mut others = Vec::new();
         for Listed { id, .. } in active(&keys).await? {
             if state_of(&id) != *state {
@@ -238,7 +251,7 @@ impl GeneratorBackend for AccessKey {
                     name: id,
                     last_use,
                     // Other stores have more slots than AWS.
-                    takes_last_slot: spec.endpoint.is_none(),
+                    takes_last_slot: self.endpoint.is_none(),
                     ..ValidCredential::default()
                 });
             }
@@ -246,21 +259,20 @@ impl GeneratorBackend for AccessKey {
         Ok(Some(Survey { others, check: None }))
     }
 
-    async fn check_server(spec: Spec, context: &ProviderContext) -> Result<()> {
-        let listed = spec.keys(context).await?.list().await;
-        listed.map(drop).map_err(|failure| failure.error.context(&format!("user {:?}", spec.user)))
+    async fn check_issue(&self, context: &ProviderContext) -> Result<()> {
+        let listed = self.keys(context).await?.list().await;
+        listed.map(drop).map_err(|failure| failure.error.context(&format!("user {:?}", self.user)))
     }
+}
 
-    async fn find_original(
-        spec: Spec,
-        target: &SecretMap,
-        context: &ProviderContext,
-    ) -> Result<Option<Generated>> {
-        if !spec.retire_original {
+#[async_trait]
+impl FindOriginal for Spec {
+    async fn original(&self, target: &SecretMap, context: &ProviderContext) -> Result<Option<Generated>> {
+        if !self.retire_original {
             return Ok(None);
         }
 
-        let keys = spec.keys(context).await?;
+        let keys = self.keys(context).await?;
         let administrator = keys.administrator.key().await?.id;
         let is_original = |id: &String| {
             is_searchable(id.as_bytes())
@@ -275,13 +287,13 @@ impl GeneratorBackend for AccessKey {
             Generated::with_state([(ID.to_owned(), id.into())].into(), state)
         }))
     }
+}
 
-    fn delay(spec: &Spec) -> Duration {
-        let default = if spec.endpoint.is_none() { SPREADING.unsigned_abs() } else { Duration::ZERO };
-        spec.delivery_delay.map_or(default, Duration::from)
-    }
-
-    fn wants_replacement(spec: &Spec) -> bool {
-        spec.replace_when_rejected
+fn relation(issued: &Json, present: &Json) -> Relation {
+    let is_unchanged = |field: &str| issued[field] == present[field];
+    match (is_unchanged("user"), is_unchanged("endpoint")) {
+        (true, true) => Relation::SameServer,
+        (true, false) => Relation::Moved,
+        (false, _) => Relation::Unrelated,
     }
 }

@@ -12,7 +12,10 @@ use serde_json::Value as Json;
 
 use super::jwt;
 use crate::client::{HttpClient, Request};
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, OwnIdentity, ProviderContext, Result, SecretMap, Tested, Witness,
+    config, first, lacks,
+};
 use crate::credentials::azure::{
     Application, CLIENT_ANNOTATION, Proof, TENANT_ANNOTATION, managed_identity_token,
 };
@@ -24,13 +27,17 @@ use crate::stores::azurekv::Cloud;
 const USERNAME: &str = "00000000-0000-0000-0000-000000000000";
 const REGISTRY_DOMAINS: [&str; 3] = [".azurecr.io", ".azurecr.us", ".azurecr.cn"];
 
-/// The `ACRAccessToken` generator.
-pub(crate) struct AcrAccessToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "a mock, shared with ESO 0.16.2 except for the instance metadata service and the operator's \
+                   own workload identity.";
+    GeneratorKind::of::<Spec>("ACRAccessToken", Tested { witness: Witness::Mock, details })
+        .with_own_identity(own_identity)
+}
 
 /// Requests a login for Azure Container Registry.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// The credentials. Set one method.
     auth: Auth,
     /// The registry's host name.
@@ -89,24 +96,32 @@ struct WorkloadIdentity {
     service_account_ref: Option<ServiceAccountSelector>,
 }
 
-#[async_trait]
-impl GeneratorBackend for AcrAccessToken {
-    const KIND: &'static str = "ACRAccessToken";
-    type Spec = Spec;
+fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+    let auth = &spec["auth"];
+    match first(auth, &["servicePrincipal", "managedIdentity", "workloadIdentity"])? {
+        "managedIdentity" => Some(OwnIdentity::new("auth.managedIdentity")),
+        "workloadIdentity" if lacks(&auth["workloadIdentity"], &["serviceAccountRef"]) => {
+            Some(OwnIdentity::new("auth.workloadIdentity without serviceAccountRef"))
+        }
+        _ => None,
+    }
+}
 
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let host = https_host(&format!("https://{}", spec.registry))
-            .filter(|_| !spec.registry.contains(['/', '?', '#']))
+#[async_trait]
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let host = https_host(&format!("https://{}", self.registry))
+            .filter(|_| !self.registry.contains(['/', '?', '#']))
             .ok_or_else(|| config("registry must be a host name"))?;
-        let entra = spec.entra_token(&host, context).await?;
+        let entra = self.entra_token(&host, context).await?;
         let http = context.http("Azure/ContainerRegistry", Options::default())?;
         let form =
-            [("grant_type", "access_token"), ("tenant", &spec.tenant_id), ("access_token", text(&entra)?)];
-        let mut token = spec.request(&http, "exchange", &form, "refresh_token").await?;
-        if !spec.scope.is_empty() {
+            [("grant_type", "access_token"), ("tenant", &self.tenant_id), ("access_token", text(&entra)?)];
+        let mut token = self.request(&http, "exchange", &form, "refresh_token").await?;
+        if !self.scope.is_empty() {
             let form =
-                [("grant_type", "refresh_token"), ("scope", &spec.scope), ("refresh_token", text(&token)?)];
-            token = spec.request(&http, "token", &form, "access_token").await?;
+                [("grant_type", "refresh_token"), ("scope", &self.scope), ("refresh_token", text(&token)?)];
+            token = self.request(&http, "token", &form, "access_token").await?;
         }
         let data = [("username".to_owned(), USERNAME.to_owned().into()), ("password".to_owned(), token)];
         let generated = Generated::from(SecretMap::from(data));

@@ -6,18 +6,24 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::client::Method;
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, SecretMap, Tested, Witness, config,
+};
 use crate::https::segment;
 use crate::stores::beyondtrust_workload::{self, Client};
 use crate::stores::cloud::malformed;
 
-/// The `BeyondtrustWorkloadCredentialsDynamicSecret` generator.
-#[derive(Debug)]
-pub(crate) struct BeyondTrustDynamicSecret;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "only a mock written from the source of ESO 2.9; no other client has used it.";
+    GeneratorKind::of::<Spec>(
+        "BeyondtrustWorkloadCredentialsDynamicSecret",
+        Tested { witness: Witness::Mock, details },
+    )
+}
 
 /// Generates temporary AWS credentials.
 #[derive(Deserialize, JsonSchema)]
-pub struct Spec {
+pub(super) struct Spec {
     /// The operator's controller class.
     #[serde(default, rename = "controller")]
     _controller: String,
@@ -39,16 +45,13 @@ struct Retry {
 }
 
 #[async_trait]
-impl GeneratorBackend for BeyondTrustDynamicSecret {
-    const KIND: &'static str = "BeyondtrustWorkloadCredentialsDynamicSecret";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let path = spec.provider.folder_path.as_str();
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let path = self.provider.folder_path.as_str();
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
         let name =
             segment(name).map_err(|_| config(format!("invalid path: missing secret name in {path:?}")))?;
-        let client = Client::new(&spec.provider, context).await?;
+        let client = Client::new(&self.provider, context).await?;
         let endpoint = format!("dynamic/{name}/generate");
         let body = client.send("Generate", Method::POST, &endpoint, &[("folder", folder)]).await;
         let body: Json = body.map_err(|error| error.context("unable to generate dynamic secret"))?.json()?;

@@ -8,17 +8,19 @@ use serde_json::json;
 
 use super::federation;
 use crate::client::Request;
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result};
+use crate::contract::{Generated, Generator, GeneratorKind, ProviderContext, Result, Tested, Witness};
 use crate::https::segment;
 use crate::references::ServiceAccountSelector;
 
-/// The `CloudsmithAccessToken` generator.
-pub struct CloudsmithAccessToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "a mock, to which cloudsmith-cli 1.30.0 sends the same request.";
+    GeneratorKind::of::<Spec>("CloudsmithAccessToken", Tested { witness: Witness::Mock, details })
+}
 
 /// Requests a Cloudsmith token through OIDC.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// Defaults to `https://api.cloudsmith.io`.
     #[serde(default)]
     api_url: String,
@@ -31,15 +33,12 @@ pub struct Spec {
 }
 
 #[async_trait]
-impl GeneratorBackend for CloudsmithAccessToken {
-    const KIND: &'static str = "CloudsmithAccessToken";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let base = if spec.api_url.is_empty() { "https://api.cloudsmith.io" } else { &spec.api_url };
-        let url = format!("{}/openid/{}/", base.trim_end_matches('/'), segment(&spec.org_slug)?);
-        let identity = federation::identity(&spec.service_account_ref, context).await?;
-        let body = json!({"oidc_token": String::from_utf8_lossy(identity.expose()), "service_slug": spec.service_slug});
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let base = if self.api_url.is_empty() { "https://api.cloudsmith.io" } else { &self.api_url };
+        let url = format!("{}/openid/{}/", base.trim_end_matches('/'), segment(&self.org_slug)?);
+        let identity = federation::identity(&self.service_account_ref, context).await?;
+        let body = json!({"oidc_token": String::from_utf8_lossy(identity.expose()), "service_slug": self.service_slug});
         let http = context.http("Cloudsmith", Options::default())?;
         let response = http.send("ExchangeToken", Request::post(url).json(&body)).await?;
         let response = response.success().map_err(|error| error.context("unable to exchange OIDC token"))?;

@@ -5,16 +5,21 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, ProviderError, Result, SecretMap, Tested, Witness,
+};
 use crate::credentials::aws::{Api, Auth, Identity, Service, Session};
 use crate::stores::cloud::{binary, list, malformed, string};
 
-/// The `ECRAuthorizationToken` generator.
-pub(crate) struct EcrAuthorizationToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "moto 5.2.5 with signature checks; a fixed response for ECR Public.";
+    GeneratorKind::of::<Spec>("ECRAuthorizationToken", Tested { witness: Witness::Emulator, details })
+        .with_own_identity(crate::credentials::aws::own_identity)
+}
 
 /// Requests a login for Amazon Elastic Container Registry.
 #[derive(Deserialize, JsonSchema)]
-pub struct Spec {
+pub(super) struct Spec {
     /// The registry's region. ECR Public needs `us-east-1`.
     region: String,
     /// `public` selects ECR Public. Any other value selects the private registry.
@@ -29,15 +34,14 @@ pub struct Spec {
 }
 
 #[async_trait]
-impl GeneratorBackend for EcrAuthorizationToken {
-    const KIND: &'static str = "ECRAuthorizationToken";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let session =
-            Session::for_generator(context, Identity::of_generator(spec.auth, spec.region, spec.role))
-                .await?;
-        let (service, failed) = match spec.scope.as_str() {
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let session = Session::for_generator(
+            context,
+            Identity::of_generator(self.auth.clone(), self.region.clone(), self.role.clone()),
+        )
+        .await?;
+        let (service, failed) = match self.scope.as_str() {
             "public" => (Service::ECR_PUBLIC, "unable to get public authorization token"),
             _ => (Service::ECR, "unable to get authorization token"),
         };

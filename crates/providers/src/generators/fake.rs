@@ -6,15 +6,19 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, SecretMap, Tested, Witness,
+};
 
-/// The Fake generator.
-pub struct Fake;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "the operator's own tests.";
+    GeneratorKind::of::<Spec>("Fake", Tested { witness: Witness::Local, details })
+}
 
 /// Returns the same values on every run.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Spec {
+pub(super) struct Spec {
     /// The controller class of the operator that may use this generator. Empty allows any.
     pub controller: String,
     /// The values to return, by key.
@@ -22,11 +26,13 @@ pub struct Spec {
 }
 
 #[async_trait]
-impl GeneratorBackend for Fake {
-    const KIND: &'static str = "Fake";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, _: &ProviderContext) -> Result<Generated> {
-        Ok(spec.data.into_iter().map(|(key, value)| (key, value.into())).collect::<SecretMap>().into())
+impl Generator for Spec {
+    async fn issue(&self, _: &ProviderContext) -> Result<Generated> {
+        Ok(self
+            .data
+            .iter()
+            .map(|(key, value)| (key.clone(), value.clone().into()))
+            .collect::<SecretMap>()
+            .into())
     }
 }

@@ -4,16 +4,22 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, SecretMap, Tested, Witness,
+};
 use crate::credentials::gcp::{self, Federation, Login, SecretRef};
 use crate::references::ServiceAccountSelector;
 
-/// The `GCRAccessToken` generator.
-pub(crate) struct GcrAccessToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "a mock, shared with ESO 0.16.2 for keys and Workload Identity (federation and default \
+                   credentials had only the mock).";
+    GeneratorKind::of::<Spec>("GCRAccessToken", Tested { witness: Witness::Mock, details })
+        .with_own_identity(|spec| gcp::own_identity(spec, &spec["auth"]))
+}
 
 /// Requests a login for Google's container registries.
-#[derive(Deserialize, JsonSchema)]
-pub struct Spec {
+#[derive(Clone, Deserialize, JsonSchema)]
+pub(super) struct Spec {
     /// The credentials. Empty uses the operator's.
     auth: Auth,
     /// Has no effect: a token has no project.
@@ -21,7 +27,7 @@ pub struct Spec {
     _project_id: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct Auth {
     /// A service account key in a Secret.
@@ -33,7 +39,7 @@ struct Auth {
 }
 
 // Unlike a store's, it requires the cluster's location and name.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct WorkloadIdentity {
     /// The ServiceAccount to act as.
@@ -48,11 +54,9 @@ struct WorkloadIdentity {
 }
 
 #[async_trait]
-impl GeneratorBackend for GcrAccessToken {
-    const KIND: &'static str = "GCRAccessToken";
-    type Spec = Spec;
-
-    async fn create(Spec { auth, .. }: Spec, context: &ProviderContext) -> Result<Generated> {
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let auth = self.auth.clone();
         let auth = gcp::Auth {
             secret_ref: auth.secret_ref,
             workload_identity: auth.workload_identity.map(|identity| gcp::WorkloadIdentity {

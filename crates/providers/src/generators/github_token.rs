@@ -8,17 +8,21 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, SecretMap, Tested, Witness,
+};
 use crate::credentials::jwt::RsaKey;
 use crate::references::SecretKeySelector;
 use crate::stores::github::app::{expect, token_request};
 
-/// The `GithubAccessToken` generator.
-pub struct GithubAccessToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "a mock, shared with ESO 0.16.2.";
+    GeneratorKind::of::<Spec>("GithubAccessToken", Tested { witness: Witness::Mock, details })
+}
 
 /// Requests an installation token of a GitHub App.
 #[derive(Deserialize, JsonSchema)]
-pub struct Spec {
+pub(super) struct Spec {
     /// The API's URL. Defaults to `https://api.github.com`.
     #[serde(default)]
     url: String,
@@ -52,25 +56,22 @@ struct PrivateKey {
 }
 
 #[async_trait]
-impl GeneratorBackend for GithubAccessToken {
-    const KIND: &'static str = "GithubAccessToken";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let pem = context.secret(&spec.auth.private_key.secret_ref).await;
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let pem = context.secret(&self.auth.private_key.secret_ref).await;
         let pem = pem.map_err(|error| error.context("error getting GH pem from secret"))?;
         let key =
             RsaKey::from_pem(pem.expose()).map_err(|error| error.context("error parsing RSA private key"))?;
 
         let base =
-            if spec.url.is_empty() { "https://api.github.com" } else { spec.url.trim_end_matches('/') };
-        let mut request = token_request(base, &spec.app, &spec.installation, &key, &**context.clock())?;
+            if self.url.is_empty() { "https://api.github.com" } else { self.url.trim_end_matches('/') };
+        let mut request = token_request(base, &self.app, &self.installation, &key, &**context.clock())?;
         let mut limits = Map::new();
-        if let Some(permissions) = &spec.permissions {
+        if let Some(permissions) = &self.permissions {
             limits.insert("permissions".to_owned(), json!(permissions));
         }
-        if !spec.repositories.is_empty() {
-            limits.insert("repositories".to_owned(), json!(spec.repositories));
+        if !self.repositories.is_empty() {
+            limits.insert("repositories".to_owned(), json!(self.repositories));
         }
         if !limits.is_empty() {
             request = request.json(&limits.into());

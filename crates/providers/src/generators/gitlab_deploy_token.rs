@@ -9,14 +9,16 @@ use serde_json::{Value as Json, json};
 use super::expiry;
 use crate::client::{Method, Request, Response};
 use crate::contract::{
-    Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Result, SecretMap, config,
-    parse,
+    Generated, Generator, GeneratorCapabilities, GeneratorKind, OpenSessions, ProviderContext, ProviderError,
+    Result, Revoke, SecretMap, Tested, Witness, config, parse,
 };
 use crate::https::segment;
 use crate::references::SecretKeySelector;
 
-/// The `GitlabDeployToken` generator.
-pub struct GitlabDeployToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "a mock, to which python-gitlab 9.0.1 sends the same requests.";
+    GeneratorKind::of::<Spec>("GitlabDeployToken", Tested { witness: Witness::Mock, details })
+}
 
 /// Creates a GitLab deploy token and revokes it after use.
 #[derive(Deserialize, JsonSchema)]
@@ -25,7 +27,7 @@ pub struct GitlabDeployToken;
     "rule": "has(self.projectID) != has(self.groupID)",
     "message": "exactly one of projectID or groupID must be set",
 }]))]
-pub struct Spec {
+pub(super) struct Spec {
     /// GitLab's URL. Defaults to `https://gitlab.com`.
     #[serde(default)]
     url: String,
@@ -99,23 +101,25 @@ struct Created {
 }
 
 #[async_trait]
-impl GeneratorBackend for GitlabDeployToken {
-    const KIND: &'static str = "GitlabDeployToken";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let end = spec.expires_at.as_deref().and_then(expiry::from_text);
-        let mut body = json!({"name": spec.name, "scopes": spec.scopes});
-        if !spec.username.is_empty() {
-            body["username"] = spec.username.into();
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let end = self.expires_at.as_deref().and_then(expiry::from_text);
+        let mut body = json!({"name": self.name, "scopes": self.scopes});
+        if !self.username.is_empty() {
+            body["username"] = self.username.as_str().into();
         }
-        if let Some(time) = spec.expires_at {
-            let time = expiry::from_text(&time).ok_or_else(|| config("expiresAt is not an RFC 3339 time"))?;
+        if let Some(time) = &self.expires_at {
+            let time = expiry::from_text(time).ok_or_else(|| config("expiresAt is not an RFC 3339 time"))?;
             body["expires_at"] = format!("{time:.0}").into();
         }
-        let state = State { url: spec.url, project: spec.project, group: spec.group, token: 0 };
+        let state = State {
+            url: self.url.clone(),
+            project: self.project.clone(),
+            group: self.group.clone(),
+            token: 0,
+        };
         let request = Request::post(state.collection()?).json(&body);
-        let response = send("CreateDeployToken", request, &spec.auth, context).await?;
+        let response = send("CreateDeployToken", request, &self.auth, context).await?;
         if !response.is_success() {
             return Err(failure(&response).context("error generating deploy token"));
         }
@@ -129,16 +133,18 @@ impl GeneratorBackend for GitlabDeployToken {
         Ok(Generated { has_fixed_expiry: true, ..generated.until(end) })
     }
 
-    async fn release(
-        spec: Spec,
-        state: &Json,
-        _sessions: OpenSessions,
-        context: &ProviderContext,
-    ) -> Result<()> {
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities { revoke: Some(self), ..GeneratorCapabilities::default() }
+    }
+}
+
+#[async_trait]
+impl Revoke for Spec {
+    async fn revoke(&self, state: &Json, _sessions: OpenSessions, context: &ProviderContext) -> Result<()> {
         let state: Option<State> = parse(state, "error parsing generator state")?;
         let Some(state) = state.filter(|state| state.token != 0) else { return Ok(()) };
         let request = Request::new(Method::DELETE, format!("{}/{}", state.collection()?, state.token));
-        let response = send("DeleteDeployToken", request.idempotent(true), &spec.auth, context).await?;
+        let response = send("DeleteDeployToken", request.idempotent(true), &self.auth, context).await?;
         let body: Json = response.json().unwrap_or_default();
         match response.status {
             202 | 204 => Ok(()),

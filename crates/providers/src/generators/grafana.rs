@@ -10,19 +10,22 @@ use serde_json::{Value as Json, json};
 
 use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{
-    FailureKind, Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Result,
-    SecretMap, config, parse,
+    FailureKind, Generated, Generator, GeneratorCapabilities, GeneratorKind, OpenSessions, ProviderContext,
+    ProviderError, Result, Revoke, SecretMap, Tested, Witness, config, parse,
 };
 use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
 use crate::stores::support::basic_auth;
 
-/// The `Grafana` generator.
-pub struct Grafana;
+pub(super) fn kind() -> GeneratorKind {
+    let details =
+        "a mock, with ESO 0.16.2 as a second client (except for `secondsToLive`, paging and deletion).";
+    GeneratorKind::of::<Spec>("Grafana", Tested { witness: Witness::Mock, details })
+}
 
 /// Creates a Grafana token and deletes it after use.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// Grafana's URL.
     url: String,
     /// Credentials that can manage service accounts.
@@ -31,7 +34,7 @@ pub struct Spec {
     service_account: AccountSpec,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct AccountSpec {
     /// Name of the service account.
@@ -43,7 +46,7 @@ struct AccountSpec {
     seconds_to_live: Option<i64>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 struct Auth {
     /// A service account token. Overrides `basic`.
     token: Option<LocalSecret>,
@@ -51,7 +54,7 @@ struct Auth {
     basic: Option<Basic>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 struct Basic {
     /// The user name.
     username: String,
@@ -59,7 +62,7 @@ struct Basic {
     password: LocalSecret,
 }
 
-#[derive(Deserialize, JsonSchema, Default)]
+#[derive(Clone, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 struct LocalSecret {
     /// Name of the Secret.
@@ -118,16 +121,13 @@ struct Listed {
 }
 
 #[async_trait]
-impl GeneratorBackend for Grafana {
-    const KIND: &'static str = "Grafana";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let lifetime = spec.service_account.seconds_to_live.filter(|seconds| 0 < *seconds);
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let lifetime = self.service_account.seconds_to_live.filter(|seconds| 0 < *seconds);
         let end =
             lifetime.and_then(|it| context.clock().now().checked_add(SignedDuration::from_secs(it)).ok());
-        let api = Api::new(&spec.url, spec.auth, context).await?;
-        let AccountSpec { name, role, seconds_to_live } = spec.service_account;
+        let api = Api::new(&self.url, self.auth.clone(), context).await?;
+        let AccountSpec { name, role, seconds_to_live } = self.service_account.clone();
         let Account { id, login, .. } = match api.find(&name).await? {
             Some(account) => account,
             None => {
@@ -154,15 +154,17 @@ impl GeneratorBackend for Grafana {
             .until(end))
     }
 
-    async fn release(
-        spec: Spec,
-        state: &Json,
-        _sessions: OpenSessions,
-        context: &ProviderContext,
-    ) -> Result<()> {
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities { revoke: Some(self), ..GeneratorCapabilities::default() }
+    }
+}
+
+#[async_trait]
+impl Revoke for Spec {
+    async fn revoke(&self, state: &Json, _sessions: OpenSessions, context: &ProviderContext) -> Result<()> {
         let state: Option<State> = parse(state, "error parsing generator state")?;
         let Some(State { service_account: AccountToken { id, token, .. } }) = state else { return Ok(()) };
-        Api::new(&spec.url, spec.auth, context).await?.delete_token(id, token).await
+        Api::new(&self.url, self.auth.clone(), context).await?.delete_token(id, token).await
     }
 }
 

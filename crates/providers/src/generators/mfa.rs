@@ -6,19 +6,23 @@ use coffer_types::SecretBytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, SecretMap, Tested, Witness, config,
+};
 use crate::references::SecretKeySelector;
 
 /// The most digits of a one-time password. Ten to this power is the largest that fits an `i64`.
 const LENGTH_LIMIT: u8 = 18;
 
-/// The MFA generator.
-pub(crate) struct Mfa;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "the vectors of RFC 6238 and of ESO.";
+    GeneratorKind::of::<Spec>("MFA", Tested { witness: Witness::Local, details })
+}
 
 /// Computes a one-time password under `token`, and the seconds for which it stays valid under `timeLeft`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// The seed, in base32.
     secret: SecretKeySelector,
     /// The number of digits. Defaults to 6.
@@ -33,21 +37,18 @@ pub struct Spec {
 }
 
 #[async_trait]
-impl GeneratorBackend for Mfa {
-    const KIND: &'static str = "MFA";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let period = spec.time_period.filter(|period| 0 < *period).unwrap_or(30);
-        let length = u8::try_from(spec.length.filter(|length| 0 < *length).unwrap_or(6));
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let period = self.time_period.filter(|period| 0 < *period).unwrap_or(30);
+        let length = u8::try_from(self.length.filter(|length| 0 < *length).unwrap_or(6));
         let length = (length.ok().filter(|length| *length <= LENGTH_LIMIT))
             .ok_or_else(|| config(format!("length may be at most {LENGTH_LIMIT}")))?;
-        let now = match &spec.when {
+        let now = match &self.when {
             Some(when) => when.parse().map_err(|_| config("when is not an RFC 3339 time"))?,
             None => context.clock().now(),
         };
-        let algorithm = algorithm(spec.algorithm.as_deref().unwrap_or_default())?;
-        let key = hmac::Key::new(algorithm, seed(&spec.secret, context).await?.expose());
+        let algorithm = algorithm(self.algorithm.as_deref().unwrap_or_default())?;
+        let key = hmac::Key::new(algorithm, seed(&self.secret, context).await?.expose());
         let token = hotp(&key, now.as_second().div_euclid(period), length);
         let left = period - now.as_second().rem_euclid(period);
         Ok(SecretMap::from([

@@ -1,52 +1,81 @@
 //! One module and one Cargo feature per generator.
 
 #[cfg(feature = "access-key")]
-pub(crate) mod access_key;
+mod access_key;
 #[cfg(feature = "acr")]
-pub mod acr;
+mod acr;
 #[cfg(feature = "beyondtrust-dynamic-secret")]
-pub mod beyondtrust_dynamic_secret;
+mod beyondtrust_dynamic_secret;
 #[cfg(feature = "cloudsmith")]
-pub mod cloudsmith;
+mod cloudsmith;
 #[cfg(feature = "database-login")]
-pub(crate) mod database_login;
+mod database_login;
 #[cfg(feature = "ecr")]
-pub mod ecr;
+mod ecr;
 #[cfg(feature = "webhook")]
 mod exchange;
 #[cfg(any(feature = "gitlab-deploy-token", feature = "webhook"))]
 mod expiry;
 #[cfg(feature = "fake")]
-pub mod fake;
+mod fake;
 #[cfg(any(feature = "cloudsmith", feature = "quay"))]
 mod federation;
 #[cfg(feature = "gcr")]
-pub mod gcr;
+mod gcr;
 #[cfg(feature = "github-token")]
-pub mod github_token;
+mod github_token;
 #[cfg(feature = "gitlab-deploy-token")]
-pub mod gitlab_deploy_token;
+mod gitlab_deploy_token;
 #[cfg(feature = "grafana")]
-pub mod grafana;
+mod grafana;
 #[cfg(feature = "http-credential")]
-pub(crate) mod http_credential;
+mod http_credential;
 #[cfg(any(feature = "access-key", feature = "database-login", feature = "http-credential"))]
 mod issuing;
 #[cfg(any(feature = "acr", feature = "cloudsmith", feature = "quay", feature = "webhook"))]
 mod jwt;
 #[cfg(feature = "mfa")]
-pub mod mfa;
+mod mfa;
 #[cfg(feature = "password")]
-pub mod password;
+mod password;
 #[cfg(feature = "quay")]
-pub mod quay;
+mod quay;
 #[cfg(feature = "sshkey")]
-pub mod ssh_key;
+mod ssh_key;
 #[cfg(feature = "sts")]
-pub mod sts;
+mod sts;
 #[cfg(feature = "uuid")]
-pub mod uuid;
+mod uuid;
 #[cfg(feature = "vault-dynamic-secret")]
-pub mod vault_dynamic_secret;
+mod vault_dynamic_secret;
 #[cfg(feature = "webhook")]
-pub mod webhook;
+mod webhook;
+
+use crate::contract::GeneratorKind;
+use crate::registry::{Listed, listed};
+
+/// Every generator by its kind, with the Cargo feature that builds it.
+pub(crate) fn all() -> Vec<Listed<GeneratorKind>> {
+    listed! { std::convert::identity;
+        "AccessKey" if "access-key" => access_key::kind(),
+        "ACRAccessToken" if "acr" => acr::kind(),
+        "BeyondtrustWorkloadCredentialsDynamicSecret" if "beyondtrust-dynamic-secret" => beyondtrust_dynamic_secret::kind(),
+        "CloudsmithAccessToken" if "cloudsmith" => cloudsmith::kind(),
+        "DatabaseLogin" if "database-login" => database_login::kind(),
+        "ECRAuthorizationToken" if "ecr" => ecr::kind(),
+        "Fake" if "fake" => fake::kind(),
+        "GCRAccessToken" if "gcr" => gcr::kind(),
+        "GithubAccessToken" if "github-token" => github_token::kind(),
+        "GitlabDeployToken" if "gitlab-deploy-token" => gitlab_deploy_token::kind(),
+        "Grafana" if "grafana" => grafana::kind(),
+        "HttpCredential" if "http-credential" => http_credential::kind(),
+        "MFA" if "mfa" => mfa::kind(),
+        "Password" if "password" => password::kind(),
+        "QuayAccessToken" if "quay" => quay::kind(),
+        "SSHKey" if "sshkey" => ssh_key::kind(),
+        "STSSessionToken" if "sts" => sts::kind(),
+        "UUID" if "uuid" => uuid::kind(),
+        "VaultDynamicSecret" if "vault-dynamic-secret" => vault_dynamic_secret::kind(),
+        "Webhook" if "webhook" => webhook::kind(),
+    }
+}

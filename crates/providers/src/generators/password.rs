@@ -10,7 +10,8 @@ use zeroize::Zeroizing;
 
 use crate::budget::Budget;
 use crate::contract::{
-    Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap, config,
+    Generated, Generator, GeneratorKind, ProviderContext, ProviderError, Result, SecretMap, Tested, Witness,
+    config,
 };
 
 const DEFAULT_LENGTH: usize = 24;
@@ -22,14 +23,16 @@ const SYMBOL_LIMIT: usize = 1024;
 /// numbers.
 const CHARACTER_STEPS: usize = 8;
 
-/// The Password generator.
-pub struct Password;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "checks of composition, distribution and encoding; no external program.";
+    GeneratorKind::of::<Spec>("Password", Tested { witness: Witness::Local, details })
+}
 
 /// Generates one random password for each key.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["allowRepeat", "length", "noUpper"]))]
-pub struct Spec {
+pub(super) struct Spec {
     /// The number of characters before encoding.
     #[schemars(extend("default" = 24))]
     length: i64,
@@ -58,11 +61,9 @@ pub struct Spec {
 }
 
 #[async_trait]
-impl GeneratorBackend for Password {
-    const KIND: &'static str = "Password";
-    type Spec = Spec;
-
-    async fn create(mut spec: Spec, context: &ProviderContext) -> Result<Generated> {
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let mut spec = self.clone();
         if spec.secret_keys.is_empty() {
             spec.secret_keys.push("password".to_owned());
         }

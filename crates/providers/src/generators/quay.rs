@@ -7,17 +7,21 @@ use serde::Deserialize;
 
 use super::federation;
 use crate::client::Request;
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, config};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, Tested, Witness, config,
+};
 use crate::references::ServiceAccountSelector;
 use crate::stores::support::basic_auth;
 
-/// The `QuayAccessToken` generator.
-pub struct QuayAccessToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "a mock, with ESO 0.16.2 as a second client.";
+    GeneratorKind::of::<Spec>("QuayAccessToken", Tested { witness: Witness::Mock, details })
+}
 
 /// Requests a token of a Quay robot account.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// Quay's address. Defaults to `quay.io`.
     #[serde(default)]
     url: String,
@@ -28,21 +32,18 @@ pub struct Spec {
 }
 
 #[async_trait]
-impl GeneratorBackend for QuayAccessToken {
-    const KIND: &'static str = "QuayAccessToken";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let url = if spec.url.is_empty() { "quay.io" } else { &spec.url };
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let url = if self.url.is_empty() { "quay.io" } else { &self.url };
         let registry = url.strip_prefix("https://").unwrap_or(url);
         if registry.contains("://") || registry.contains(['?', '#', '@']) {
             return Err(config("url must be a host name or an HTTPS URL without credentials or a query"));
         }
-        let identity = federation::identity(&spec.service_account_ref, context).await?;
+        let identity = federation::identity(&self.service_account_ref, context).await?;
         let url = format!("https://{}/oauth2/federation/robot/token", registry.trim_end_matches('/'));
-        let request = basic_auth(Request::get(url), spec.robot_account.as_bytes(), identity.expose());
+        let request = basic_auth(Request::get(url), self.robot_account.as_bytes(), identity.expose());
         let response = context.http("Quay", Options::default())?.send("GetRobotToken", request).await?;
-        let mut data = federation::login(&spec.robot_account, &response.success()?)?;
+        let mut data = federation::login(&self.robot_account, &response.success()?)?;
         data.insert("registry".to_owned(), registry.to_owned().into());
         Ok(Generated::from(data).dated_by("expiry"))
     }

@@ -12,19 +12,23 @@ use ssh_key::{LineEnding, PrivateKey};
 use zeroize::Zeroizing;
 
 use crate::budget::Budget;
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, SecretMap, Tested, Witness, config,
+};
 
 /// The steps of computation that an RSA key of 8192 bits costs against the reconcile's limit. Generating one can take a
 /// minute.
 const LARGEST_STEPS: usize = 2_000_000;
 
-/// The SSHKey generator.
-pub(crate) struct SshKey;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "OpenSSH's `ssh-keygen`, which reads each key type, signs with it and verifies.";
+    GeneratorKind::of::<Spec>("SSHKey", Tested { witness: Witness::Local, details })
+}
 
 /// Generates an unencrypted OpenSSH key under `privateKey`, and its `authorized_keys` line under `publicKey`.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// The algorithm.
     #[schemars(extend("default" = "rsa", "enum" = ["rsa", "ecdsa", "ed25519"]))]
     key_type: String,
@@ -36,11 +40,9 @@ pub struct Spec {
 }
 
 #[async_trait]
-impl GeneratorBackend for SshKey {
-    const KIND: &'static str = "SSHKey";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, _: &ProviderContext) -> Result<Generated> {
+impl Generator for Spec {
+    async fn issue(&self, _: &ProviderContext) -> Result<Generated> {
+        let spec = self.clone();
         let budget = Budget::current();
         let keys = match spec.steps() {
             steps @ LARGEST_STEPS => budget.run_uninterruptible(steps, move || generate(&spec)).await?,

@@ -4,19 +4,24 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{
+    Generated, Generator, GeneratorKind, ProviderContext, Result, SecretMap, Tested, Witness, config,
+};
 use crate::credentials::aws::{AccessKey, Auth, Identity, JwtAuth, Session};
 
 /// The default lifetime of a role's session. It is that of AWS, which every role allows.
 const ROLE_SESSION_SECONDS: i32 = 3600;
 
-/// The `STSSessionToken` generator.
-pub(crate) struct StsSessionToken;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "moto 5.2.5 with signature checks.";
+    GeneratorKind::of::<Spec>("STSSessionToken", Tested { witness: Witness::Emulator, details })
+        .with_own_identity(crate::credentials::aws::own_identity)
+}
 
 /// Requests temporary credentials for an IAM user or role.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// The region of the STS endpoint.
     region: String,
     /// The credentials. Defaults to the operator's own. `secretRef` takes precedence over `jwt`.
@@ -30,7 +35,7 @@ pub struct Spec {
     request_parameters: Parameters,
 }
 
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct Parameters {
     /// The lifetime in seconds. Defaults to 12 hours for a user, and to one for a role.
@@ -53,15 +58,12 @@ impl Parameters {
 }
 
 #[async_trait]
-impl GeneratorBackend for StsSessionToken {
-    const KIND: &'static str = "STSSessionToken";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let identity = Identity::of_generator(spec.auth, spec.region, spec.role);
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let identity = Identity::of_generator(self.auth.clone(), self.region.clone(), self.role.clone());
         let key = match identity.names_role() {
-            true => role_session(identity, spec.request_parameters, context).await?,
-            false => user_session(identity, spec.request_parameters, context).await?,
+            true => role_session(identity, self.request_parameters.clone(), context).await?,
+            false => user_session(identity, self.request_parameters.clone(), context).await?,
         };
         let data = [
             ("access_key_id", Some(key.id)),

@@ -11,21 +11,24 @@ use serde_json::{Value as Json, json};
 
 use crate::client::Method;
 use crate::contract::{
-    Generated, GeneratorBackend, Lifetime, OpenSessions, ProviderContext, Result, RetrySettings, SecretMap,
-    config, parse,
+    Generated, Generator, GeneratorCapabilities, GeneratorKind, Lifetime, OpenSessions, ProviderContext,
+    Renew, Result, RetrySettings, Revoke, SecretMap, StoreBackend as _, Tested, Witness, config, parse,
 };
 use crate::json;
 use crate::stores::vault::lease::{self, Lease};
 use crate::stores::vault::{self, Api, Leases, kv};
 
-/// The `VaultDynamicSecret` generator.
-#[derive(Debug)]
-pub struct VaultDynamicSecret;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "the token and KV endpoints of real OpenBao in CI, and of real Vault with `cargo xtask \
+                   conformance vault`.";
+    GeneratorKind::of::<Spec>("VaultDynamicSecret", Tested { witness: Witness::RealServer, details })
+        .with_own_identity(|spec| vault::Vault::own_identity(&spec["provider"]))
+}
 
 /// Calls a Vault endpoint and returns the fields of its response.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(super) struct Spec {
     /// Only the operator with this controller class runs the generator.
     #[serde(default, rename = "controller")]
     _controller: String,
@@ -74,22 +77,19 @@ struct Retry {
 }
 
 #[async_trait]
-impl GeneratorBackend for VaultDynamicSecret {
-    const KIND: &'static str = "VaultDynamicSecret";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let Retry { max_retries, retry_interval } = &spec.retry_settings;
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let Retry { max_retries, retry_interval } = &self.retry_settings;
         let context = context.with_retry_settings(RetrySettings {
             max_retries: max_retries.map(|count| count.try_into().unwrap_or(0)),
             interval: retry_interval.as_deref().map(crate::duration::parse).transpose().map_err(config)?,
         });
 
-        let api = connect(&spec, Leases::Possible, &context).await?;
+        let api = connect(self, Leases::Possible, &context).await?;
         let start = context.clock().now();
-        let result = match call(&api, &spec).await {
-            Ok(Some(body)) if !body.is_empty() => issued(&api, &body, spec.result_type, start).await,
-            Ok(_) if spec.allow_empty_response => Ok(Generated::default()),
+        let result = match call(&api, self).await {
+            Ok(Some(body)) if !body.is_empty() => issued(&api, &body, self.result_type, start).await,
+            Ok(_) if self.allow_empty_response => Ok(Generated::default()),
             Ok(_) => Err(config("unable to get dynamic secret: empty response from Vault")),
             Err(error) => Err(error),
         };
@@ -100,39 +100,44 @@ impl GeneratorBackend for VaultDynamicSecret {
         result
     }
 
-    async fn extend(
-        spec: Spec,
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities { renew: Some(self), revoke: Some(self), ..GeneratorCapabilities::default() }
+    }
+}
+
+#[async_trait]
+impl Renew for Spec {
+    async fn renew(
+        &self,
         lease: &Json,
         known: Lifetime,
         context: &ProviderContext,
     ) -> Result<Option<Lifetime>> {
-        let lease = recorded(&spec, lease)?;
-        let api = connect(&spec, Leases::Impossible, context).await?;
+        let lease = recorded(self, lease)?;
+        let api = connect(self, Leases::Impossible, context).await?;
         let result = lease.renew(&api, known).await;
         api.close().await;
         result.map_err(|error| error.context("unable to renew the lease"))
     }
+}
 
-    async fn release(
-        spec: Spec,
-        lease: &Json,
-        _sessions: OpenSessions,
-        context: &ProviderContext,
-    ) -> Result<()> {
+#[async_trait]
+impl Revoke for Spec {
+    async fn revoke(&self, lease: &Json, _sessions: OpenSessions, context: &ProviderContext) -> Result<()> {
         // ESO records a GeneratorState without a lease.
         if lease["leaseId"].is_null() {
             return Ok(());
         }
-        let lease = recorded(&spec, lease)?;
-        let api = connect(&spec, Leases::Impossible, context).await?;
+        let lease = recorded(self, lease)?;
+        let api = connect(self, Leases::Impossible, context).await?;
         let result = lease.revoke(&api).await;
         api.close().await;
         result.map_err(|error| error.context("unable to revoke the lease"))
     }
 
-    fn sends_identity_to(spec: &Spec, lease: &Json) -> Option<String> {
+    fn identity_recipient(&self, lease: &Json) -> Option<String> {
         let logs_in = recorded_lease(lease).is_ok();
-        (logs_in && spec.provider.may_use_process_identity()).then(|| spec.provider.server.clone())
+        (logs_in && self.provider.may_use_process_identity()).then(|| self.provider.server.clone())
     }
 }
 
@@ -272,7 +277,7 @@ mod tests {
             (json!({"kubernetes": {"role": "r"}}), &Json::Null, false),
         ] {
             let spec = json!({"path": "db", "provider": {"server": "https://vault", "auth": auth}});
-            let recipient = VaultDynamicSecret::sends_identity_to(&parse(&spec, "spec").unwrap(), state);
+            let recipient = parse::<Spec>(&spec, "spec").unwrap().identity_recipient(state);
             assert_eq!(recipient.as_deref(), expected.then_some("https://vault"), "{auth}");
         }
     }

@@ -7,18 +7,23 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::exchange;
-use crate::contract::{Exchange, Generated, GeneratorBackend, Identity, ProviderContext, Result, SecretMap};
+use crate::contract::{
+    Exchange, Generated, Generator, GeneratorKind, Identity, ProviderContext, Result, SecretMap, Tested,
+    Witness,
+};
 use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
 use crate::stores::webhook::endpoint::{Dialect, Endpoint, Operation};
 use crate::stores::webhook::select;
 use crate::stores::webhook::spec::{RequestSpec, Selection, TemplateSecret};
 
-/// The `Webhook` generator.
-pub struct Webhook;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "a mock, shared with ESO 0.16.2.";
+    GeneratorKind::of::<Spec>("Webhook", Tested { witness: Witness::Mock, details })
+}
 
 /// Calls an HTTP endpoint and uses the members of the JSON object that it returns.
-#[derive(Deserialize, JsonSchema)]
-pub struct Spec {
+#[derive(Clone, Deserialize, JsonSchema)]
+pub(super) struct Spec {
     #[serde(flatten)]
     request: RequestSpec,
     /// Selects the object in the response.
@@ -28,7 +33,7 @@ pub struct Spec {
     secrets: Vec<TemplateSecret<LocalSecret>>,
 }
 
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(super) struct LocalSecret {
     /// Name of a Secret in the namespace that uses the generator.
@@ -40,11 +45,8 @@ pub(super) struct LocalSecret {
 }
 
 #[async_trait]
-impl GeneratorBackend for Webhook {
-    const KIND: &'static str = "Webhook";
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
         let Exchange { identity, expires } = context.exchange().cloned().unwrap_or_default();
         let mut values = BTreeMap::new();
         let mut dialect = Dialect::Upstream;
@@ -55,11 +57,12 @@ impl GeneratorBackend for Webhook {
         }
 
         let endpoint =
-            Endpoint::with_values(spec.request, selectors(&spec.secrets), values, dialect, context).await?;
+            Endpoint::with_values(self.request.clone(), selectors(&self.secrets), values, dialect, context)
+                .await?;
         let sent = context.clock().now();
         let body = endpoint.call(Operation::Generate, SecretMap::new()).await?;
 
-        let data = select::map(&body, &spec.result.json_path)?;
+        let data = select::map(&body, &self.result.json_path)?;
         let end =
             expires.map(|path| exchange::expiry(&body, &path, sent, context.clock().now())).transpose()?;
         Ok(Generated::from(data).until(end))

@@ -3,9 +3,9 @@
 //! TLS is verified unless the URL says otherwise. No error contains a user name or password that was tried.
 //!
 //! ```
-//! use coffer_providers::login::Target;
+//! use coffer_providers::login;
 //!
-//! let (target, credential) = Target::parse("postgresql://ann:hunter2@db.example.com/shop")?;
+//! let (target, credential) = login::parse("postgresql://ann:hunter2@db.example.com/shop")?;
 //! assert_eq!(target.to_string(), "postgresql://db.example.com:5432/shop");
 //! assert!(credential.is_some());
 //! # Ok::<(), coffer_providers::contract::ProviderError>(())
@@ -13,13 +13,14 @@
 
 pub mod administrators;
 pub mod connection_string;
+mod database;
 pub mod guesses;
 mod host_names;
+mod http;
 #[cfg(feature = "mysql")]
 mod mysql;
 #[cfg(feature = "postgresql")]
 mod postgresql;
-#[cfg(feature = "redis")]
 mod redis;
 pub(crate) mod settings;
 mod slots;
@@ -29,45 +30,71 @@ mod watch;
 pub mod words;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use coffer_http::{Options, Tls};
+use async_trait::async_trait;
 use coffer_types::SecretBytes;
 
-use self::sql::{Database, Role, TlsMode};
 pub use self::watch::{Origin, Session, SessionList, SessionWatch};
-use crate::client::Request;
-use crate::contract::{FailureKind, ProviderContext, ProviderError, Result};
+use crate::contract::{FailureKind, ProviderContext, ProviderError, Result, config};
 
 /// The time limit of one connection, with all its statements.
 const DEADLINE: Duration = Duration::from_secs(15);
 
-/// A database, Redis server or HTTP endpoint at which a credential is tried. Its `Display` has no user, password or query.
-#[derive(Clone)]
-pub struct Target(Service);
+/// Every kind of login check.
+const CHECKS: [Check; 3] = [database::CHECK, redis::CHECK, http::CHECK];
 
-#[derive(Clone)]
-enum Service {
-    Sql(Database),
-    Redis(RedisServer),
-    Http { url: String, authority: Option<Vec<u8>> },
+/// A server, and the credential in its URL if that has one.
+pub type Parsed = (Arc<dyn Target>, Option<Credential>);
+
+/// A kind of login check.
+struct Check {
+    /// The usual schemes of its URLs, for the error about an unknown one.
+    schemes: &'static [&'static str],
+    /// Parses a URL, whose scheme is the first argument. `None` if that is not one of its own. No error may quote the
+    /// URL.
+    parse: fn(&str, &str) -> Option<Result<Parsed>>,
 }
 
-#[derive(Clone)]
-struct RedisServer {
-    host: String,
-    port: u16,
-    tls: TlsMode,
-    authority: Option<Vec<u8>>,
+/// Parses the URL of a server that a login can be tried on.
+pub fn parse(url: &str) -> Result<Parsed> {
+    let url = url.trim();
+    let (scheme, _) = url.split_once("://").filter(|(scheme, _)| !scheme.contains(':')).unwrap_or_default();
+    CHECKS.iter().find_map(|check| (check.parse)(scheme, url)).unwrap_or_else(|| {
+        let mut known = Vec::from_iter(CHECKS.iter().flat_map(|it| it.schemes).map(|it| format!("{it}://")));
+        let last = known.pop().unwrap_or_default();
+        Err(config(format!("the URL must start with {} or {last}", known.join(", "))))
+    })
 }
 
-impl fmt::Display for RedisServer {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls == TlsMode::Disable { "redis" } else { "rediss" };
-        let (open, close) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
-        write!(formatter, "{scheme}://{open}{}{close}:{}", self.host, self.port)
+/// A server at which a credential is tried. Its `Display` has no user, password or query.
+#[async_trait]
+pub trait Target: fmt::Display + Send + Sync {
+    /// The name or address of the server, in lower case.
+    fn host(&self) -> String;
+
+    /// What a login needs.
+    fn authentication(&self) -> Authentication;
+
+    /// The same server, for which only the certificates in `pem` are trusted.
+    fn with_authority(&self, pem: Vec<u8>) -> Arc<dyn Target>;
+
+    /// Tries once to log in with `credential`. The connection may take at most 15 seconds.
+    async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome;
+
+    /// Logs in and counts the user's other sessions, which takes no privilege. `None` for a service without sessions.
+    async fn sessions(&self, _credential: &Credential, _context: &ProviderContext) -> Option<Sessions> {
+        None
+    }
+
+    /// Logs in and watches the user's sessions, which takes no privilege. `None` for a service without sessions.
+    async fn watch_sessions(
+        &self,
+        _credential: &Credential,
+        _context: &ProviderContext,
+    ) -> Result<Option<Box<dyn SessionWatch>>> {
+        Ok(None)
     }
 }
 
@@ -132,101 +159,5 @@ pub enum Sessions {
 impl Sessions {
     pub(crate) fn of(result: Result<u64>) -> Self {
         result.map_or_else(|error| Self::Unknown(error.to_string()), Self::Count)
-    }
-}
-
-impl Target {
-    /// Parses a `postgresql`, `mysql`, `redis` or `http` URL, with or without TLS, and returns its user and password if it has a user.
-    pub fn parse(url: &str) -> Result<(Self, Option<Credential>)> {
-        url::parse(url).map(|(service, credential)| (Self(service), credential))
-    }
-
-    /// Trusts only the certificates in `pem`.
-    #[must_use]
-    pub fn with_authority(mut self, pem: Vec<u8>) -> Self {
-        let (Service::Sql(Database { authority, .. })
-        | Service::Redis(RedisServer { authority, .. })
-        | Service::Http { authority, .. }) = &mut self.0;
-        *authority = Some(pem);
-        self
-    }
-
-    /// The name or address of its server, in lower case.
-    pub fn host(&self) -> String {
-        match &self.0 {
-            Service::Sql(database) => database.host.to_ascii_lowercase(),
-            Service::Redis(server) => server.host.to_ascii_lowercase(),
-            Service::Http { url, .. } => coffer_http::request_url(url)
-                .ok()
-                .and_then(|it| it.host_str().map(str::to_owned))
-                .unwrap_or_default(),
-        }
-    }
-
-    /// What a login needs.
-    pub fn authentication(&self) -> Authentication {
-        match self.0 {
-            Service::Sql(_) => Authentication::User,
-            Service::Redis(_) => Authentication::OptionalUser,
-            Service::Http { .. } => Authentication::Http,
-        }
-    }
-
-    /// Tries once to log in with `credential`. The connection may take at most 15 seconds.
-    pub async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
-        match &self.0 {
-            Service::Sql(database) => database.try_login(credential, context).await,
-            #[cfg(feature = "redis")]
-            Service::Redis(server) => Outcome::of(server.log_in(credential, context).await),
-            #[cfg(not(feature = "redis"))]
-            Service::Redis(_) => {
-                Outcome::Unreachable("this build of Coffer has no client for Redis".to_owned())
-            }
-            Service::Http { url, authority } => {
-                let mut options = Options::from(Tls { authority: authority.clone(), identity: None });
-                options.timeout = DEADLINE;
-                let request = authorized(Request::get(url), credential).idempotent(false);
-                let attempt =
-                    async { context.http("Login", options)?.send("Check", request).await?.success() };
-                Outcome::of(attempt.await)
-            }
-        }
-    }
-
-    /// Logs in and counts the user's other sessions, which takes no privilege. `None` for a service without sessions.
-    pub async fn sessions(&self, credential: &Credential, context: &ProviderContext) -> Option<Sessions> {
-        let Service::Sql(database) = &self.0 else { return None };
-        let count =
-            async { database.connect(credential, Role::Application, context).await?.sessions(None).await };
-        Some(Sessions::of(database.with_deadline(context, count).await))
-    }
-
-    /// Logs in and watches the user's sessions, which takes no privilege. `None` for a service without sessions.
-    pub async fn watch_sessions(
-        &self,
-        credential: &Credential,
-        context: &ProviderContext,
-    ) -> Result<Option<Box<dyn SessionWatch>>> {
-        let Service::Sql(database) = &self.0 else { return Ok(None) };
-        database.watch_sessions(credential, None, Vec::new(), context).await.map(Some)
-    }
-}
-
-/// Adds `credential` to `request`: as a bearer token, or with basic authentication if it has a user.
-fn authorized(request: Request, Credential { username, password }: &Credential) -> Request {
-    if username.is_empty() {
-        return request.bearer(password);
-    }
-    let pair = SecretBytes::new([username.as_bytes(), b":", password.expose()].concat());
-    request.secret_header("authorization", format!("Basic {}", STANDARD.encode(pair.expose())))
-}
-
-impl fmt::Display for Target {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Service::Sql(database) => database.fmt(formatter),
-            Service::Redis(server) => server.fmt(formatter),
-            Service::Http { url, .. } => formatter.write_str(&coffer_http::redact_url(url)),
-        }
     }
 }

@@ -93,3 +93,54 @@ pub mod webhook;
 mod write_only;
 #[cfg(any(feature = "yandexcertificatemanager", feature = "yandexlockbox"))]
 pub mod yandex;
+
+use crate::registry::{Listed, StoreEntry, listed};
+
+/// Every store by its key in `spec.provider`, with the Cargo feature that builds it.
+pub(crate) fn all() -> Vec<Listed<StoreEntry>> {
+    listed! { StoreEntry::new;
+        "akeyless" if "akeyless" => akeyless::Akeyless,
+        "aws" if "aws" => aws::Aws,
+        "azurekv" if "azurekv" => azurekv::AzureKeyVault,
+        "barbican" if "barbican" => barbican::Barbican,
+        "beyondtrust" if "beyondtrust" => beyondtrust::BeyondTrust,
+        "beyondtrustworkloadcredentials" if "beyondtrustworkloadcredentials" => beyondtrust_workload::BeyondTrustWorkload,
+        "bitwardensecretsmanager" if "bitwarden" => bitwarden::Bitwarden,
+        "chef" if "chef" => chef::Chef,
+        "cloudrusm" if "cloudrusm" => cloudru::CloudRu,
+        "conjur" if "conjur" => conjur::Conjur,
+        "crd" if "crd" => crd::Crd,
+        "delinea" if "delinea" => delinea::Delinea,
+        "doppler" if "doppler" => doppler::Doppler,
+        "dvls" if "dvls" => dvls::Dvls,
+        "fake" if "fake" => fake::Fake,
+        "fortanix" if "fortanix" => fortanix::Fortanix,
+        "gcpsm" if "gcpsm" => gcpsm::GcpSecretManager,
+        "github" if "github" => github::GitHub,
+        "gitlab" if "gitlab" => gitlab::GitLab,
+        "ibm" if "ibm" => ibm::Ibm,
+        "infisical" if "infisical" => infisical::Infisical,
+        "keepersecurity" if "keepersecurity" => keeper::Keeper,
+        "kubernetes" if "kubernetes" => kubernetes::Kubernetes,
+        "nebiusmysterybox" if "nebiusmysterybox" => nebius::MysteryBox,
+        "ngrok" if "ngrok" => ngrok::Ngrok,
+        "onboardbase" if "onboardbase" => onboardbase::Onboardbase,
+        "onepassword" if "onepassword" => onepassword::OnePassword,
+        "onepasswordSDK" if "onepasswordsdk" => onepassword_sdk::OnePasswordSdk,
+        "openBao" if "openbao" => open_bao::OpenBao,
+        "oracle" if "oracle" => oracle::Oracle,
+        "ovh" if "ovh" => ovh::Ovh,
+        "passbolt" if "passbolt" => passbolt::Passbolt,
+        "passworddepot" if "passworddepot" => password_depot::PasswordDepot,
+        "previder" if "previder" => previder::Previder,
+        "pulumi" if "pulumi" => pulumi::Pulumi,
+        "scaleway" if "scaleway" => scaleway::Scaleway,
+        "secretserver" if "secretserver" => secret_server::SecretServer,
+        "senhasegura" if "senhasegura" => senhasegura::Senhasegura,
+        "vault" if "vault" => vault::Vault,
+        "volcengine" if "volcengine" => volcengine::Volcengine,
+        "webhook" if "webhook" => webhook::Webhook,
+        "yandexcertificatemanager" if "yandexcertificatemanager" => yandex::CertificateManager,
+        "yandexlockbox" if "yandexlockbox" => yandex::Lockbox,
+    }
+}

@@ -1,7 +1,7 @@
-//! Checks a store's row in the table of [`absence::evidence`].
+//! Checks the [`Evidence`] that a store declares.
 
-use coffer_providers::absence::{self, Evidence};
-use coffer_providers::contract::{Clients, FailureKind, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, Evidence, FailureKind, ProviderError, RemoteRef};
+use coffer_providers::registry;
 use coffer_sim::mocks::Response;
 
 use super::Suite;
@@ -13,7 +13,7 @@ const FIXED_PROPERTIES: [&str; 2] = ["passbolt", "yandexcertificatemanager"];
 impl Suite<'_> {
     pub(super) async fn an_absence_is_reported_as_the_table_says(&self) {
         let key = self.subject.key();
-        let evidence = absence::evidence(key).expect("the store has a row in the table");
+        let evidence = registry::absence(key).expect("the store can be read");
         let clients = self.open().await;
 
         self.subject.seed("object", br#"{"a":"b"}"#);

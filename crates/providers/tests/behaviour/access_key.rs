@@ -8,7 +8,7 @@ use coffer_sim::mocks::{Mock, MockServer, Request, Response};
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
-use crate::world::World;
+use crate::world::{WithSpec as _, World};
 
 struct Script(VecDeque<Response>);
 
@@ -85,7 +85,15 @@ async fn only_a_key_that_is_listed_as_inactive_is_revoked() {
         let (_server, spec) = store(&world, vec![result("UpdateAccessKey", ""), listed]);
         let generator = registry::generator("AccessKey").unwrap();
         assert_eq!(
-            generator.cleanup(&spec, &json!({"id": "a"}), OpenSessions::Keep, &world.context()).await.is_ok(),
+            generator
+                .parse(&spec)
+                .unwrap()
+                .capabilities()
+                .revoke
+                .unwrap()
+                .revoke(&json!({"id": "a"}), OpenSessions::Keep, &world.context())
+                .await
+                .is_ok(),
             is_revoked
         );
     }
@@ -108,8 +116,16 @@ async fn a_check_needs_a_clear_response_and_waits_for_a_new_key() {
         ),
     ] {
         let (_server, spec) = store(&world, responses);
-        let outcome = registry::generator("AccessKey").unwrap().check(&spec, &values, &world.context()).await;
-        let outcome = format!("{:?}", outcome.unwrap().unwrap());
+        let outcome = registry::generator("AccessKey")
+            .unwrap()
+            .parse(&spec)
+            .unwrap()
+            .capabilities()
+            .check_login
+            .unwrap()
+            .check_login(&values, &world.context())
+            .await;
+        let outcome = format!("{:?}", outcome.unwrap());
         assert!(outcome.starts_with(expected), "{outcome}");
     }
 }
@@ -122,8 +138,15 @@ async fn the_original_is_in_the_target_and_is_not_the_administrators() {
     {
         let (_server, spec) = store(&world, vec![list(&[("ADMIN-KEY", "Active"), ("TEAM-KEY", "Active")])]);
         let target = SecretMap::from([("credentials".to_owned(), text.to_owned().into())]);
-        let original =
-            registry::generator("AccessKey").unwrap().original(&spec, &target, &world.context()).await;
+        let original = registry::generator("AccessKey")
+            .unwrap()
+            .parse(&spec)
+            .unwrap()
+            .capabilities()
+            .find_original
+            .unwrap()
+            .original(&target, &world.context())
+            .await;
         assert_eq!(original.unwrap().and_then(|it| it.state), expected);
     }
 }
@@ -142,7 +165,15 @@ async fn a_truncated_list_is_read_for_up_to_twenty_pages() {
 
         let generator = registry::generator("AccessKey").unwrap();
         assert_eq!(
-            generator.cleanup(&spec, &json!({"id": "a"}), OpenSessions::Keep, &world.context()).await.is_ok(),
+            generator
+                .parse(&spec)
+                .unwrap()
+                .capabilities()
+                .revoke
+                .unwrap()
+                .revoke(&json!({"id": "a"}), OpenSessions::Keep, &world.context())
+                .await
+                .is_ok(),
             is_revoked
         );
         assert!(String::from_utf8_lossy(&server.requests()[2].request.body).ends_with("Marker=m0"));

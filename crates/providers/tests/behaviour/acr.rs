@@ -9,7 +9,7 @@ use coffer_sim::mocks::azure::Azure;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
-use crate::world::{NAMESPACE, World, scope, shown, strings};
+use crate::world::{NAMESPACE, WithSpec as _, World, scope, shown, strings};
 
 fn setup() -> (World, Arc<MockServer<Acr>>) {
     let (mut world, server) = (World::default(), Arc::new(MockServer::http(Acr::default())));

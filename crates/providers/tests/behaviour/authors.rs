@@ -13,7 +13,7 @@ use coffer_http::{
 use coffer_providers::contract::{
     Ambient, Author, Claim, Exchange, Identity, OpenSessions, ProviderContext, Services, StaticEnvironment,
 };
-use coffer_providers::login::{Credential, Outcome, Target};
+use coffer_providers::login::{Credential, Outcome};
 use coffer_providers::registry;
 use coffer_providers::reliance::Reliance;
 use coffer_runtime::clock::SystemClock;
@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use crate::schemas::{Style, is_reference, use_store, without_null};
-use crate::world::{NAMESPACE, World, scope, strings};
+use crate::world::{NAMESPACE, WithSpec as _, World, scope, strings};
 
 const MARK: &str = "MARKED";
 const OWN: &str = "own-credential";
@@ -172,19 +172,25 @@ fn context(world: &World, network: Arc<dyn Network>, clock: Arc<dyn Clock>) -> P
 async fn exercise(world: &World, author: Author, kind: &str, spec: &Json) -> (String, String) {
     let recorder = Recorder::default();
     let context = context(world, Arc::new(recorder.clone()), world.clock.clone()).with_author(author);
-    let errors = match registry::generators().into_iter().find(|it| it.generator.kind() == kind) {
+    let errors = match registry::generator(kind).map(|it| it.parse(spec)) {
         None => use_store(kind, spec, &context).await,
-        Some(entry) => {
+        Some(Err(error)) => vec![error],
+        Some(Ok(generator)) => {
             let context = &context.with_spec(kind, spec);
             let state = json!({"id": "1", "server": spec["provider"]["server"], "leaseId": "1", "seconds": 1, "renewable": true});
-            let errors = [
-                entry.generator.prepare(spec, &Claim::new(String::new(), String::new()), context).await.err(),
-                entry.generator.issue(spec, context).await.err(),
-                entry.generator.survey(spec, &state, false, context).await.err(),
-                entry.generator.check_issue(spec, context).await.err(),
-                entry.generator.survey(spec, &state, true, context).await.err(),
-                entry.generator.cleanup(spec, &state, OpenSessions::Keep, context).await.err(),
-            ];
+            let (capabilities, mut errors) = (generator.capabilities(), Vec::new());
+            if let Some(it) = capabilities.prepare {
+                errors.push(it.prepare(&Claim::new(String::new(), String::new()), context).await.err());
+            }
+            errors.push(generator.issue(context).await.err());
+            if let Some(it) = capabilities.inspect {
+                errors.push(it.survey(&state, false, context).await.err());
+                errors.push(it.check_issue(context).await.err());
+                errors.push(it.survey(&state, true, context).await.err());
+            }
+            if let Some(it) = capabilities.revoke {
+                errors.push(it.revoke(&state, OpenSessions::Keep, context).await.err());
+            }
             errors.into_iter().flatten().collect()
         }
     };
@@ -238,7 +244,7 @@ async fn no_login_gives_an_isolated_author_the_identity_of_the_process() {
     }
 
     let stores = registry::stores().into_iter().map(|it| (it.provider.key(), (it.schema)()));
-    let generators = registry::generators().into_iter().map(|it| (it.generator.kind(), (it.schema)()));
+    let generators = registry::generators().into_iter().map(|it| (it.name, (it.schema)()));
     for (kind, schema) in stores.chain(generators) {
         let schema = schema.as_value();
         let paths = objects(schema);
@@ -305,7 +311,8 @@ async fn an_isolated_author_reaches_no_name_that_resolves_to_loopback() {
     let context = context(&World::default(), Arc::new(network), clock).with_author(Author::Isolated);
 
     for scheme in ["https", "postgresql", "mysql"] {
-        let (target, _) = Target::parse(&format!("{scheme}://store.test:{port}/shop")).unwrap();
+        let (target, _) =
+            coffer_providers::login::parse(&format!("{scheme}://store.test:{port}/shop")).unwrap();
         let outcome = target.try_login(&Credential::new("user", OWN.to_owned().into()), &context).await;
         assert!(
             matches!(&outcome, Outcome::Unreachable(why) if why.contains("an isolated namespace")),

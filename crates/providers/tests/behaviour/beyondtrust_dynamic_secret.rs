@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::beyondtrust_workload::{Api, api};
 use crate::subject::Subject as _;
-use crate::world::{NAMESPACE, scope, shown};
+use crate::world::{NAMESPACE, WithSpec as _, scope, shown};
 
 fn spec(api: &Api, path: &str) -> Json {
     let mut spec = json!({"provider": api.spec()});

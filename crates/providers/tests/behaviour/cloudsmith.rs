@@ -8,7 +8,7 @@ use coffer_sim::mocks::quay::trusted_token;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
-use crate::world::{NAMESPACE, World, scope, shown};
+use crate::world::{NAMESPACE, WithSpec as _, World, scope, shown};
 
 fn setup() -> (World, MockServer<Cloudsmith>, Json) {
     let (world, server) = (World::default(), MockServer::http(Cloudsmith));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use coffer_providers::contract::Operation;
 use coffer_providers::{catalog, registry};
 
 /// Adds the keys that are named in `Subject::key` by the modules of `file` that run the suite.
@@ -50,8 +51,7 @@ fn every_writer_resolves_addresses_and_inspects_them() {
     add_writers(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/stores"), &mut writers);
     // `openBao` implements the trait only to reject every write.
     writers.retain(|(file, _)| !file.ends_with("open_bao/mod.rs"));
-    let pushing =
-        catalog::stores().into_iter().filter(|entry| entry.operations.contains(&catalog::Operation::Push));
+    let pushing = catalog::stores().into_iter().filter(|entry| entry.operations.contains(&Operation::Push));
     assert!(pushing.count() <= writers.len());
     writers.retain(|(_, source)| !source.contains("fn address_of(") || !source.contains("fn inspect("));
     assert_eq!(Vec::from_iter(writers.iter().map(|(file, _)| file)), [""; 0], "these keep a default method");
@@ -72,7 +72,9 @@ fn everything_that_is_built_in_is_listed_with_its_witness() {
             entries.iter().filter(|entry| entry.status == catalog::Status::Available).collect();
         assert_eq!(available.len(), built);
         for entry in available {
-            assert!(!entry.operations.is_empty(), "{}", entry.name);
+            assert!(!entry.operations.is_empty() && entry.witness.is_some(), "{}", entry.name);
+            let declared = registry::store(entry.name).map(|it| it.key());
+            assert_eq!(declared.or(registry::generator(entry.name).map(|it| it.name)), Some(entry.name));
         }
     }
 }

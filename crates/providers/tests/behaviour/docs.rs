@@ -5,8 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use coffer_providers::absence::{self, Evidence};
-use coffer_providers::contract::{PropertySupport, Selectors, Support};
+use coffer_providers::contract::{Evidence, Operation, PropertySupport, Selectors, Support};
 use coffer_providers::{catalog, registry};
 use coffer_sim::golden;
 use serde_json::Value as Json;
@@ -34,7 +33,7 @@ fn pages_match_the_specs() {
     index += &selectors();
     index += "\n## Generators\n\n| Kind | Tested against |\n|---|---|\n";
     for entry in registry::generators() {
-        let kind = entry.generator.kind();
+        let kind = entry.name;
         let file = format!("generator-{}.md", kind.to_lowercase());
         let listed = generators.iter().find(|listed| listed.name == kind).unwrap();
         let witness = &listed.tested_against;
@@ -49,8 +48,8 @@ fn pages_match_the_specs() {
 #[test]
 fn the_guide_to_optional_entries_has_the_evidence_of_each_store() {
     let mut groups = std::collections::BTreeMap::<String, Vec<String>>::new();
-    for store in catalog::stores().iter().filter(|it| it.operations.contains(&catalog::Operation::Read)) {
-        let evidence = match absence::evidence(store.name).expect(store.name) {
+    for store in catalog::stores().iter().filter(|it| it.operations.contains(&Operation::Read)) {
+        let evidence = match registry::absence(store.name).expect(store.name) {
             Evidence::OwnError => "Yes, by an error of its own".to_owned(),
             Evidence::Listing => "Yes, by its list of secrets".to_owned(),
             Evidence::Inconclusive(reason) => format!("No, because {reason}"),
@@ -81,7 +80,7 @@ fn selectors() -> String {
 A sync with a field that says *no* fails. Where a property says *added*, Coffer [applies it itself](#selecting-values).\n\n\
 | Store | `version` | `metadataPolicy` | `property` | `extract.property` | `find.name` | `find.path` | `find.tags` |\n\
 |---|---|---|---|---|---|---|---|\n".to_owned();
-    for entry in registry::stores().iter().filter(|it| absence::evidence(it.provider.key()).is_some()) {
+    for entry in registry::stores().iter().filter(|it| registry::absence(it.provider.key()).is_some()) {
         for &Selectors { variant, version, metadata, property: own, extract_property, name, path, tags } in
             entry.selectors
         {

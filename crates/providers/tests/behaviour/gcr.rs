@@ -9,7 +9,7 @@ use coffer_sim::mocks::{MockServer, Response, SigningKey};
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
-use crate::world::{NAMESPACE, World, scope, shown, strings};
+use crate::world::{NAMESPACE, WithSpec as _, World, scope, shown, strings};
 
 fn setup() -> World {
     let public_key = SigningKey::shared().public_der.clone();

@@ -6,7 +6,7 @@ use coffer_sim::mocks::github_token::GitHubTokens;
 use coffer_sim::mocks::{MockServer, Response, SigningKey};
 use serde_json::{Value as Json, json};
 
-use crate::world::{NAMESPACE, World, scope, shown};
+use crate::world::{NAMESPACE, WithSpec as _, World, scope, shown};
 
 fn setup() -> (World, MockServer<GitHubTokens>, Json) {
     let (world, server) = (World::default(), MockServer::http(GitHubTokens::default()));

@@ -1,15 +1,13 @@
 //! The GitlabDeployToken generator against a mock API.
 
-use std::sync::Arc;
-
-use coffer_providers::contract::{FailureKind, Generator, OpenSessions, ProviderError};
+use coffer_providers::contract::{FailureKind, GeneratorKind, OpenSessions, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::gitlab::GitLab;
 use coffer_sim::mocks::gitlab_deploy_token::DeployTokens;
 use coffer_sim::mocks::{Mock as _, MockServer, Response};
 use serde_json::{Value as Json, json};
 
-use crate::world::{NAMESPACE, World, scope, shown};
+use crate::world::{NAMESPACE, WithSpec as _, World, scope, shown};
 
 fn setup() -> (World, MockServer<DeployTokens>, Json) {
     let (world, server) = (World::default(), MockServer::http(DeployTokens::default()));
@@ -18,7 +16,7 @@ fn setup() -> (World, MockServer<DeployTokens>, Json) {
     (world, server, spec)
 }
 
-fn generator() -> Arc<dyn Generator> {
+fn generator() -> GeneratorKind {
     registry::generator("GitlabDeployToken").unwrap()
 }
 
@@ -35,7 +33,15 @@ async fn revokes_a_token_where_it_was_created() {
     let second = generator().issue(&spec, &world.context()).await.unwrap();
     assert_eq!(shown(&second.data)["username"], "robot");
     for state in [&state, &state, &Json::Null] {
-        generator().cleanup(&spec, state, OpenSessions::Keep, &world.context()).await.unwrap();
+        generator()
+            .parse(&spec)
+            .unwrap()
+            .capabilities()
+            .revoke
+            .unwrap()
+            .revoke(state, OpenSessions::Keep, &world.context())
+            .await
+            .unwrap();
     }
     let kept = json!({"name": "pull", "scopes": ["read_registry"], "username": "robot", "expires_at": "2099-01-01T00:00:00Z"});
     assert_eq!(server.mock().state(), json!({"groups/10/2": kept}));
@@ -51,8 +57,15 @@ async fn faulty_responses_fail_without_a_second_token_or_a_leak() {
         [(503, "canary"), (404, "<html>canary"), (200, r#"{"token":"canary"}"#), (401, &echo)]
     {
         world.network.inject(0..usize::MAX, Ok(Response::new(status, body)));
-        let cleanup =
-            generator().cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap_err();
+        let cleanup = generator()
+            .parse(&spec)
+            .unwrap()
+            .capabilities()
+            .revoke
+            .unwrap()
+            .revoke(&state, OpenSessions::Keep, &world.context())
+            .await
+            .unwrap_err();
         world.network.inject(0..usize::MAX, Ok(Response::new(status, body)));
         let create = generator().issue(&spec, &world.context()).await.err().unwrap();
         assert_eq!(world.network.reset().len(), 1);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{FailureKind, Generator, OpenSessions, ProviderError};
+use coffer_providers::contract::{FailureKind, GeneratorKind, OpenSessions, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::grafana::Grafana;
 use coffer_sim::mocks::{Mock as _, MockServer, Response};
 use serde_json::{Value as Json, json};
 
-use crate::world::{World, scope, shown};
+use crate::world::{WithSpec as _, World, scope, shown};
 
 fn setup(accounts: &[&str]) -> (World, MockServer<Grafana>, Json) {
     let (world, server) = (World::default(), MockServer::http(Grafana::with_accounts(accounts)));
@@ -19,7 +19,7 @@ fn setup(accounts: &[&str]) -> (World, MockServer<Grafana>, Json) {
     (world, server, spec)
 }
 
-fn generator() -> Arc<dyn Generator> {
+fn generator() -> GeneratorKind {
     registry::generator("Grafana").unwrap()
 }
 
@@ -35,13 +35,29 @@ async fn creates_the_account_once_and_deletes_only_the_released_token() {
     spec["auth"] = json!({"basic": {"username": "admin", "password": password}});
     let second = generator().issue(&spec, &world.context()).await.unwrap().state.unwrap();
     for state in [&state, &state, &Json::Null] {
-        generator().cleanup(&spec, state, OpenSessions::Keep, &world.context()).await.unwrap();
+        generator()
+            .parse(&spec)
+            .unwrap()
+            .capabilities()
+            .revoke
+            .unwrap()
+            .revoke(state, OpenSessions::Keep, &world.context())
+            .await
+            .unwrap();
     }
     assert_eq!(server.mock().state(), json!({"ci": "Editor"}));
     assert_eq!(server.mock().tokens.len(), 1);
     assert_eq!(server.mock().tokens[&(1, 2)]["secondsToLive"], 60);
     server.mock().accounts.clear();
-    generator().cleanup(&spec, &second, OpenSessions::Keep, &world.context()).await.unwrap();
+    generator()
+        .parse(&spec)
+        .unwrap()
+        .capabilities()
+        .revoke
+        .unwrap()
+        .revoke(&second, OpenSessions::Keep, &world.context())
+        .await
+        .unwrap();
     assert_eq!(server.unknown(), [""; 0]);
 }
 
@@ -63,8 +79,15 @@ async fn faulty_responses_fail_without_a_token_or_a_leak() {
             server.mock().accounts.clear();
             world.network.inject(position..usize::MAX, Ok(Response::new(status, body)));
             let create = generator().issue(&spec, &world.context()).await.err().unwrap();
-            let cleanup =
-                generator().cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap_err();
+            let cleanup = generator()
+                .parse(&spec)
+                .unwrap()
+                .capabilities()
+                .revoke
+                .unwrap()
+                .revoke(&state, OpenSessions::Keep, &world.context())
+                .await
+                .unwrap_err();
             let messages = format!("{create} {cleanup}");
             assert!(!messages.contains("canary") && !messages.contains(Grafana::TOKEN), "{messages}");
         }
@@ -119,7 +142,15 @@ async fn cleanup_needs_grafanas_confirmation() {
     let (world, _server, spec) = setup(&[]);
     let state = generator().issue(&spec, &world.context()).await.unwrap().state.unwrap();
     world.network.inject(0..1, Ok(Response::json(200, &json!({"message": "Please sign in"}))));
-    generator().cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap_err();
+    generator()
+        .parse(&spec)
+        .unwrap()
+        .capabilities()
+        .revoke
+        .unwrap()
+        .revoke(&state, OpenSessions::Keep, &world.context())
+        .await
+        .unwrap_err();
 }
 
 #[tokio::test]

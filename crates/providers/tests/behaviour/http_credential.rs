@@ -1,10 +1,9 @@
 //! The HttpCredential generator against a mock that gives prepared responses.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use coffer_providers::contract::{
-    Claim, Generated, Generator, OpenSessions, Prepared, ProviderError, SecretMap,
+    Claim, Generated, GeneratorKind, OpenSessions, Prepared, ProviderError, SecretMap,
 };
 use coffer_providers::login::Outcome;
 use coffer_providers::registry;
@@ -14,7 +13,7 @@ use coffer_types::codec;
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
-use crate::world::{World, scope, shown, strings};
+use crate::world::{WithSpec as _, World, scope, shown, strings};
 
 const ADMIN: &str = "canary admin&x=/";
 const TOKEN: &str = "canary-token-0123456789";
@@ -31,7 +30,7 @@ impl Mock for Script {
 struct Service {
     world: World,
     server: MockServer<Script>,
-    generator: Arc<dyn Generator>,
+    generator: GeneratorKind,
     spec: Json,
 }
 
@@ -64,11 +63,25 @@ impl Service {
 
     async fn check(&self, token: &str) -> Result<Option<Outcome>, ProviderError> {
         let values = SecretMap::from([("token".to_owned(), token.to_owned().into())]);
-        self.generator.check(&self.spec, &values, &self.world.context()).await
+        self.generator
+            .parse(&self.spec)?
+            .capabilities()
+            .check_login
+            .unwrap()
+            .check_login(&values, &self.world.context())
+            .await
+            .map(Some)
     }
 
     async fn revoke(&self, state: &Json) -> Result<(), ProviderError> {
-        self.generator.cleanup(&self.spec, state, OpenSessions::Keep, &self.world.context()).await
+        self.generator
+            .parse(&self.spec)
+            .unwrap()
+            .capabilities()
+            .revoke
+            .unwrap()
+            .revoke(state, OpenSessions::Keep, &self.world.context())
+            .await
     }
 
     fn last_request(&self) -> Request {
@@ -200,26 +213,28 @@ async fn chosen_values_are_known_before_their_issue_and_outlast_its_repetition()
     let mut service = recipe("rabbitmq");
     service.spec["choose"]["usernamePrefix"] = "a\"/店 ".into();
     let Service { generator, spec, world, .. } = &service;
-    assert!(generator.prepares(spec) && !generator.prepares(&Service::new().spec));
+    assert!(generator.parse(&Service::new().spec).unwrap().capabilities().prepare.is_none());
+    let parsed = generator.parse(spec).unwrap();
+    let generator = parsed.capabilities().prepare.unwrap();
     let context = world.context();
     let claim = Claim::new(String::new(), String::new());
     for status in [200, 502] {
         service.responds(Response::new(status, ""));
-        assert!(generator.prepare(spec, &claim, &context).await.is_err());
+        assert!(generator.prepare(&claim, &context).await.is_err());
     }
     service.responds(Response::new(401, ""));
-    let prepared = generator.prepare(spec, &claim, &context).await;
+    let prepared = generator.prepare(&claim, &context).await;
     let Ok(Prepared::Ready(prepared)) = prepared else { panic!("nothing was prepared") };
     let values = shown(&prepared.data);
     assert!(service.requests().iter().all(|it| it.starts_with("GET")));
     assert!(prepared.state == Some(json!({"id": values["username"]})));
 
-    generator.activate(spec, &prepared, &context).await.unwrap();
+    generator.activate(&prepared, &context).await.unwrap();
     let user = &service.last_request().json()["users"][0];
     assert_eq!(json!({"username": user["name"], "password": user["password"]}), values);
     for (check, is_issued) in [(200, true), (401, false)] {
         service.responds(Response::new(409, "")).responds(Response::new(check, ""));
-        assert_eq!(generator.activate(spec, &prepared, &context).await.is_ok(), is_issued);
+        assert_eq!(generator.activate(&prepared, &context).await.is_ok(), is_issued);
     }
 
     service.revoke(&prepared.state.unwrap()).await.unwrap();
@@ -248,7 +263,10 @@ async fn an_invalid_delay_or_choice_is_named() {
     ] {
         let mut service = Service::new();
         service.spec["deliveryDelay"] = "15m".into();
-        assert_eq!(service.generator.delivery_delay(&service.spec).as_secs(), 900);
+        assert_eq!(
+            service.generator.parse(&service.spec).unwrap().properties().delivery_delay.as_secs(),
+            900
+        );
 
         service.spec[field] = value;
         let error = service.issue(Json::Null).await.err().unwrap().to_string();

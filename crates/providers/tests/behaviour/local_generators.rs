@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use coffer_providers::registry;
 use serde_json::{Value as Json, json};
 
-use crate::world::{World, shown};
+use crate::world::{WithSpec as _, World, shown};
 
 async fn run(world: &World, kind: &str, spec: Json) -> Result<Json, String> {
     let generated = registry::generator(kind).unwrap().issue(&spec, &world.context()).await;

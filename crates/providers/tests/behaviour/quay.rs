@@ -7,7 +7,7 @@ use coffer_sim::mocks::quay::{Quay, trusted_token, unsigned_jwt};
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
-use crate::world::{NAMESPACE, World, scope, shown};
+use crate::world::{NAMESPACE, WithSpec as _, World, scope, shown};
 
 fn setup() -> (World, Json) {
     let (world, server) = (World::default(), MockServer::http(Quay::default()));

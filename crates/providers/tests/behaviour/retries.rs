@@ -14,7 +14,7 @@ use coffer_types::time::Clock as _;
 use serde_json::json;
 
 use crate::subject::Subject;
-use crate::world::{NAMESPACE, SkippingClock, World, push, scope};
+use crate::world::{NAMESPACE, SkippingClock, WithSpec as _, World, push, scope};
 
 const URL: &str = "https://store.test/";
 

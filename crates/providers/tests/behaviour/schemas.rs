@@ -269,15 +269,22 @@ async fn no_reference_of_a_store_leaves_its_namespace_or_reaches_an_error() {
 async fn no_reference_of_a_generator_leaves_its_namespace_or_reaches_an_error() {
     let mut unreached = Vec::new();
     for entry in registry::generators() {
-        let kind = entry.generator.kind();
+        let kind = entry.name;
         let operation = async |spec: &Json, context: &ProviderContext| {
-            let prepared =
-                entry.generator.prepare(spec, &Claim::new(String::new(), String::new()), context).await;
-            let generated = entry.generator.issue(spec, context).await;
+            let generator = match entry.parse(spec) {
+                Ok(generator) => generator,
+                Err(error) => return vec![error],
+            };
+            let (capabilities, mut errors) = (generator.capabilities(), Vec::new());
+            if let Some(it) = capabilities.prepare {
+                errors.extend(it.prepare(&Claim::new(String::new(), String::new()), context).await.err());
+            }
+            errors.extend(generator.issue(context).await.err());
             // It reads the references of a spec that could not issue, too.
-            let cleaned =
-                entry.generator.cleanup(spec, &json!({"id": "1"}), OpenSessions::Keep, context).await;
-            [prepared.err(), generated.err(), cleaned.err()].into_iter().flatten().collect()
+            if let Some(it) = capabilities.revoke {
+                errors.extend(it.revoke(&json!({"id": "1"}), OpenSessions::Keep, context).await.err());
+            }
+            errors
         };
         if !check(kind, (entry.schema)().as_value(), operation).await {
             unreached.push(kind);

@@ -16,8 +16,10 @@ use std::cell::Cell;
 use std::fmt::Debug;
 
 use coffer_http::{ErrorKind, TransportError};
-use coffer_providers::catalog::{self, Operation};
-use coffer_providers::contract::{Clients, ProviderContext, ProviderError, SecretWriter, Validation};
+use coffer_providers::catalog;
+use coffer_providers::contract::{
+    Clients, Operation, ProviderContext, ProviderError, SecretWriter, Validation,
+};
 use coffer_providers::registry;
 use coffer_sim::mocks::Response;
 use coffer_types::time::Clock as _;

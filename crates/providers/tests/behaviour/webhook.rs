@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, source, strings};
+use crate::world::{Entry, WithSpec as _, World, push, push_ref, read, remote_ref, shown, source, strings};
 
 struct Service {
     world: World,

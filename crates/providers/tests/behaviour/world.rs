@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Access, AccessError, Address, Ambient, Calls, Clients, Destination, Found, ProviderContext,
-    ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter,
-    ServiceAccount, Services, SourceSecret, StaticEnvironment,
+    Access, AccessError, Address, Ambient, Calls, Clients, Destination, Found, Generated, GeneratorKind,
+    ProviderContext, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap,
+    SecretWriter, ServiceAccount, Services, SourceSecret, StaticEnvironment,
 };
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
@@ -259,4 +259,15 @@ pub(crate) fn shown(map: &SecretMap) -> Json {
 
 pub(crate) fn strings(pairs: &[(&str, &str)]) -> Strings {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+/// Parses a generator's spec for one call.
+pub(crate) trait WithSpec {
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError>;
+}
+
+impl WithSpec for GeneratorKind {
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
+        self.parse(spec)?.issue(context).await
+    }
 }

@@ -9,7 +9,7 @@ use coffer_sim::mocks::quay::trusted_token;
 use coffer_sim::peers::{program, run};
 use serde_json::json;
 
-use crate::world::World;
+use crate::world::{WithSpec as _, World};
 
 #[tokio::test]
 async fn the_generator_sends_the_same_request_as_the_cli() {

@@ -11,7 +11,7 @@ use coffer_sim::mocks::gitlab_deploy_token::DeployTokens;
 use coffer_sim::peers::{program, run};
 use serde_json::json;
 
-use crate::world::World;
+use crate::world::{WithSpec as _, World};
 
 #[tokio::test]
 async fn the_generator_sends_the_same_requests_as_the_sdk() {
@@ -29,7 +29,15 @@ async fn the_generator_sends_the_same_requests_as_the_sdk() {
             "name": "pull", "scopes": ["read_registry"], "username": "robot", "expiresAt": "2099-01-01T00:00:00Z",
         });
         let state = generator.issue(&spec, &world.context()).await.unwrap().state.unwrap();
-        generator.cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap();
+        generator
+            .parse(&spec)
+            .unwrap()
+            .capabilities()
+            .revoke
+            .unwrap()
+            .revoke(&state, OpenSessions::Keep, &world.context())
+            .await
+            .unwrap();
     }
     let [theirs, ours] = [theirs, ours].map(|server| {
         server.requests().iter().map(|exchange| exchange.request.summary()).collect::<BTreeSet<_>>()

@@ -4,8 +4,9 @@
 //! Bitwarden or 1Password, or a managed account in BeyondTrust.
 
 use coffer_model::annotations::optional::{OPTIONAL, OptionalEntries};
-use coffer_providers::absence::{self, Evidence};
+use coffer_providers::contract::Evidence;
 use coffer_providers::contract::ProviderError;
+use coffer_providers::registry;
 
 use super::EntryPath;
 use super::absence::Missing;
@@ -83,7 +84,7 @@ impl<'a> OptionalReads<'a> {
         let key = entry.store(self.spec)?.key(&self.owner.key.namespace);
         let store = self.resolver.lookup.store(&key)?;
         let (provider, _) = store.provider.as_ref().ok()?;
-        let Evidence::Inconclusive(reason) = absence::evidence(provider)? else { return None };
+        let Evidence::Inconclusive(reason) = registry::absence(provider)? else { return None };
         Some(format!(
             "the read has failed, as it also does for a key in {OPTIONAL} that does not exist (the provider \
              {provider} cannot tell that a key is missing, because {reason}): "

@@ -229,7 +229,7 @@ fn store_schemas() -> BTreeMap<String, Json> {
 }
 
 fn generator_schemas() -> BTreeMap<String, Json> {
-    registry::generators().iter().map(|entry| converted(entry.generator.kind(), entry.schema)).collect()
+    registry::generators().iter().map(|entry| converted(entry.name, entry.schema)).collect()
 }
 
 fn converted(name: &str, schema: fn() -> schemars::Schema) -> (String, Json) {

@@ -165,7 +165,7 @@ impl Owner<'_> {
         let mut outcome = issued.check(&login).await;
         if outcome == Some(Outcome::Accepted) {
             let IssuedLogin { resolved, context, .. } = issued;
-            let may_end = resolved.generator().may_end_hand_made(resolved.spec(), &login, context).await;
+            let may_end = resolved.may_end_hand_made(&login, context).await;
             set_validity(
                 companion,
                 if matches!(may_end, Ok(true)) { Validity::Endable } else { Validity::Works },

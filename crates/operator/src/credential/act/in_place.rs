@@ -124,7 +124,7 @@ pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
 
 /// The Secret with the generator's own login, if that is the target of `owner`.
 pub(crate) fn own_login(resolved: &Resolved, owner: &ExternalSecret) -> Option<AdministratorSecret> {
-    resolved.generator().administrator_secret(resolved.spec()).filter(|it| it.name == owner.target().name)
+    resolved.properties().administrator_secret.filter(|it| it.name == owner.target().name)
 }
 
 /// A generator's `values`, with the user and the password of `other`.
@@ -274,11 +274,7 @@ impl<'a> Recorded<'a> {
             return Ok(None);
         }
         // An administrator that cannot log in, or lacks the right, has no statement under way.
-        let ended = self
-            .resolved
-            .generator()
-            .check_issue(self.resolved.spec(), &self.resolved.context(&self.context()))
-            .await;
+        let ended = self.resolved.check_issue(&self.resolved.context(&self.context())).await;
         if let Err(error @ ProviderError { kind: FailureKind::Retryable, .. }) = ended {
             return Err(Error::Unknown(error.to_string()));
         }
@@ -299,11 +295,7 @@ impl<'a> Recorded<'a> {
     async fn set_password(&mut self) -> Result<(), Error> {
         let prepared = Generated::from(self.values.clone());
         let context = self.resolved.context(&self.context());
-        self.resolved
-            .generator()
-            .activate(self.resolved.spec(), &prepared, &context)
-            .await
-            .map_err(Error::Unset)?;
+        self.resolved.activate(&prepared, &context).await.map_err(Error::Unset)?;
         let ObjectKey { namespace, name } = &self.object.key;
         tracing::info!(namespace, name, generator = self.resolved.kind(), "password changed in place");
 

@@ -92,12 +92,7 @@ async fn extend(
     let (_, context) = stored.shared.resolver.connections.generator_context(&stored.key.namespace);
     let known = Lifetime::new(term.expires, term.limit);
     let result = match identity::permitted_login(stored, issuer.clone()).await {
-        Ok(Ok(resolved)) => {
-            resolved
-                .generator()
-                .renew(resolved.spec(), &stored.spec.state, known, &resolved.context(&context))
-                .await
-        }
+        Ok(Ok(resolved)) => resolved.renew(&stored.spec.state, known, &resolved.context(&context)).await,
         Ok(Err(unknown)) => Err(ProviderError::auth(unknown.to_string())),
         Err(error) => Err(ProviderError::retryable(error.to_string())),
     };

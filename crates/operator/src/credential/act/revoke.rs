@@ -62,7 +62,7 @@ pub(crate) async fn attempt(
 
     // If a failed login has to confirm the revocation, log in before the request too. That shows whether the check
     // works for this credential at all (`has_passed`). Values that a template has rendered cannot be used for it.
-    let needs_confirmation = resolved.generator().needs_confirmation();
+    let needs_confirmation = resolved.properties().needs_confirmation;
     let login_values = saved.filter(|it| needs_confirmation && !it.is_rendered).map(|it| &it.values);
     let mut is_rejected_already = false;
     if let Some(login_values) = login_values.filter(|_| !progress.has_passed) {
@@ -157,7 +157,7 @@ pub(super) async fn request(
 ) -> Result<(), ProviderError> {
     let context = &resolved.context(context);
     let sessions = if is_urgent { OpenSessions::End } else { OpenSessions::Keep };
-    resolved.generator().cleanup(resolved.spec(), state, sessions, context).await
+    resolved.revoke(state, sessions, context).await
 }
 
 /// Ends the hand-made `login` at the server of the credential that has replaced it.
@@ -166,7 +166,7 @@ pub(super) async fn hand_made(
     login: &SecretMap,
     _: &Revocable,
 ) -> Result<(), ProviderError> {
-    issued.resolved.generator().end_hand_made(issued.resolved.spec(), login, &issued.context).await
+    issued.resolved.end_hand_made(login, &issued.context).await
 }
 
 /// Removes leaked `secrets` that their server rejects from the copies of `target`. They let nobody in, so a failure is

@@ -57,13 +57,13 @@ impl IssuedLogin {
         old: &SecretMap,
         new: &SecretMap,
     ) -> Option<SecretMap> {
-        let keeps_name = self.resolved.generator().account(self.resolved.spec()).is_some();
+        let keeps_name = self.resolved.properties().account.is_some();
         replaced_login(generated, old, new, keeps_name)
     }
 
     /// Tries `login` at this credential's server. `None` if its generator has no check.
     pub(crate) async fn check(&self, login: &SecretMap) -> Option<Outcome> {
-        self.resolved.generator().check(self.resolved.spec(), login, &self.context).await.ok().flatten()
+        self.resolved.check_login(login, &self.context).await.ok().flatten()
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) async fn generator_of(
 async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authority, ApiError> {
     let namespace = &stored.key.namespace;
     // `server` is where the login would send the operator's identity. It is `None` if the spec names no such server.
-    let identity_server_of = |it: &Resolved| it.generator().identity_recipient(it.spec(), &stored.spec.state);
+    let identity_server_of = |it: &Resolved| it.identity_recipient(&stored.spec.state);
     let server = identity_server_of(&issuer);
     let is_isolated = stored.shared.is_isolated(namespace);
 

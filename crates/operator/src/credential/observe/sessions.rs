@@ -30,7 +30,7 @@ pub(crate) enum SessionSource {
     /// The login is hand-made, and the administrator of the credential that has replaced it lists its sessions.
     Replacement(IssuedLogin),
     /// The login is that of `coffer.dev/check-login`, and lists its own sessions.
-    Annotated(Box<Target>, Credential, ProviderContext),
+    Annotated(std::sync::Arc<dyn Target>, Credential, ProviderContext),
 }
 
 impl SessionSource {
@@ -38,10 +38,10 @@ impl SessionSource {
     pub(crate) async fn watch(&self) -> Result<Option<Box<dyn SessionWatch>>, ProviderError> {
         match self {
             Self::Issued(IssuedLogin { resolved, context, state }, successors) => {
-                resolved.generator().watch_sessions(resolved.spec(), Some(state), successors, context).await
+                resolved.watch_sessions(Some(state), successors, context).await
             }
             Self::Replacement(IssuedLogin { resolved, context, .. }) => {
-                resolved.generator().watch_sessions(resolved.spec(), None, &[], context).await
+                resolved.watch_sessions(None, &[], context).await
             }
             Self::Annotated(target, credential, context) => target.watch_sessions(credential, context).await,
         }
@@ -88,7 +88,7 @@ impl Owner<'_> {
         let mut all = Vec::new();
         for name in earlier.states.iter().filter(|it| !current.states.contains(it)) {
             if let Some(IssuedLogin { resolved, context, state }) = self.issued(name).await? {
-                let sessions = resolved.generator().sessions(resolved.spec(), &state, &context).await;
+                let sessions = resolved.sessions(&state, &context).await;
                 all.extend(sessions.unwrap_or_else(|error| Some(Sessions::Unknown(error.to_string()))));
             }
         }
@@ -136,7 +136,7 @@ impl Owner<'_> {
 
         let context = LoginContext::new(self.shared, self.object);
         let target = setting.target(&old, &context).await.ok()?;
-        Some(SessionSource::Annotated(Box::new(target), old.credential, context.provider))
+        Some(SessionSource::Annotated(target, old.credential, context.provider))
     }
 
     /// The credential of the GeneratorState `name`. `None` if the state is gone or its generator may not log in.

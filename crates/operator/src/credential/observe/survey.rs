@@ -254,7 +254,7 @@ async fn check_issue(
 ) -> Result<(), ProviderError> {
     let (_, context) = stored.shared.resolver.connections.generator_context(&stored.key.namespace);
     let context = resolved.context(&context);
-    with_back_off(stored.shared, login, resolved.generator().check_issue(resolved.spec(), &context)).await
+    with_back_off(stored.shared, login, resolved.check_issue(&context)).await
 }
 
 /// The result of listing the credentials on a server.
@@ -276,9 +276,7 @@ async fn find(
     let StoredState { shared, key, .. } = stored;
     let (recording, context) = stored.cleanup_context(saved);
     let context = resolved.context(&context);
-    let survey = |checks_issue| {
-        resolved.generator().survey(resolved.spec(), &stored.spec.state, checks_issue, &context)
-    };
+    let survey = |checks_issue| resolved.survey(&stored.spec.state, checks_issue, &context);
     let Some(contract::Survey { others: mut unknown, check }) =
         with_back_off(shared, login, survey(issues_next)).await?
     else {

@@ -123,7 +123,7 @@ impl Owner<'_> {
     pub(crate) async fn has_two_slots(&self) -> bool {
         let generators =
             generator::resolve_all(self.shared, self.object, self.spec).await.unwrap_or_default();
-        generators.values().flatten().any(|it| it.generator().account(it.spec()).is_some())
+        generators.values().flatten().any(|it| it.properties().account.is_some())
     }
 
     /// The GeneratorStates whose credential `target` has without naming it.

@@ -3,8 +3,9 @@
 use async_trait::async_trait;
 use coffer_model::annotations::rotation::{PAUSED, Stage};
 use coffer_providers::contract::{
-    Cause, Claim, Generated, Generator, OpenSessions, Prepared, ProviderContext, ProviderError, Relation,
-    SecretMap,
+    Cause, CheckLogin, Claim, Generated, Generator, GeneratorCapabilities, GeneratorKind, Inspect,
+    OpenSessions, Prepare, Prepared, Properties, ProviderContext, ProviderError, Relation, Revoke, SecretMap,
+    Survey,
 };
 use coffer_providers::login::Outcome;
 use serde_json::{Value as Json, json};
@@ -26,37 +27,38 @@ fn password(values: &SecretMap) -> String {
     String::from_utf8(values["password"].expose().to_vec()).unwrap()
 }
 
+impl Account {
+    pub(crate) fn kind(self) -> GeneratorKind {
+        let account = std::sync::Arc::new(self);
+        GeneratorKind::new(account.0.kind().name, move |_| Ok(account.clone()))
+            .with_relation(|_, _| Relation::SameServer)
+    }
+}
+
 #[async_trait]
 impl Generator for Account {
-    fn kind(&self) -> &'static str {
-        self.0.kind()
-    }
-
-    fn changes_in_place(&self, _: &Json) -> bool {
-        true
-    }
-
-    fn account(&self, _: &Json) -> Option<String> {
-        Some("app".to_owned())
-    }
-
-    fn prepares(&self, _: &Json) -> bool {
-        true
-    }
-
-    fn relation(&self, _: &Json, _: &Json) -> Relation {
-        Relation::SameServer
-    }
-
-    async fn issue(&self, _: &Json, _: &ProviderContext) -> Result<Generated, ProviderError> {
+    async fn issue(&self, _: &ProviderContext) -> Result<Generated, ProviderError> {
         Err(ProviderError::config("a password has to be prepared"))
     }
 
-    async fn check_issue(&self, _: &Json, _: &ProviderContext) -> Result<(), ProviderError> {
-        self.0.call(SERVER, |_, _| ()).await
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities {
+            prepare: Some(self),
+            check_login: Some(self),
+            revoke: Some(self),
+            inspect: Some(self),
+            ..GeneratorCapabilities::default()
+        }
     }
 
-    async fn prepare(&self, _: &Json, _: &Claim, _: &ProviderContext) -> Result<Prepared, ProviderError> {
+    fn properties(&self) -> Properties {
+        Properties { changes_in_place: true, account: Some("app".to_owned()), ..Properties::default() }
+    }
+}
+
+#[async_trait]
+impl Prepare for Account {
+    async fn prepare(&self, _: &Claim, _: &ProviderContext) -> Result<Prepared, ProviderError> {
         let choose = |outside: &mut Outside, _| {
             outside.prepared += 1;
             let values =
@@ -67,12 +69,7 @@ impl Generator for Account {
         self.0.call(SERVER, choose).await
     }
 
-    async fn activate(
-        &self,
-        _: &Json,
-        prepared: &Generated,
-        _: &ProviderContext,
-    ) -> Result<(), ProviderError> {
+    async fn activate(&self, prepared: &Generated, _: &ProviderContext) -> Result<(), ProviderError> {
         self.0.call(SERVER, |outside, _| outside.only_password = Some(password(&prepared.data))).await?;
         let calls = self.0.outside.lock().calls_after_change.take();
         if calls.is_some() {
@@ -80,29 +77,35 @@ impl Generator for Account {
         }
         Ok(())
     }
+}
 
-    async fn check(
-        &self,
-        _: &Json,
-        values: &SecretMap,
-        _: &ProviderContext,
-    ) -> Result<Option<Outcome>, ProviderError> {
+#[async_trait]
+impl CheckLogin for Account {
+    async fn check_login(&self, values: &SecretMap, _: &ProviderContext) -> Result<Outcome, ProviderError> {
         let log_in = |outside: &mut Outside, now| match outside.works(&password(values), now) {
-            true => Some(Outcome::Accepted),
-            false => Some(Outcome::Rejected("wrong password".to_owned())),
+            true => Outcome::Accepted,
+            false => Outcome::Rejected("wrong password".to_owned()),
         };
         self.0.call(LOGIN, log_in).await
     }
+}
 
-    async fn cleanup(
-        &self,
-        _: &Json,
-        _: &Json,
-        _: OpenSessions,
-        _: &ProviderContext,
-    ) -> Result<(), ProviderError> {
+#[async_trait]
+impl Revoke for Account {
+    async fn revoke(&self, _: &Json, _: OpenSessions, _: &ProviderContext) -> Result<(), ProviderError> {
         self.0.call(SERVER, |_, _| ()).await?;
         Err(ProviderError::config("the only password stays").caused_by(Cause::StaysValid))
+    }
+}
+
+#[async_trait]
+impl Inspect for Account {
+    async fn survey(&self, _: &Json, _: bool, _: &ProviderContext) -> Result<Option<Survey>, ProviderError> {
+        Ok(None)
+    }
+
+    async fn check_issue(&self, _: &ProviderContext) -> Result<(), ProviderError> {
+        self.0.call(SERVER, |_, _| ()).await
     }
 }
 

@@ -237,7 +237,7 @@ async fn a_request_is_one_rotation_or_one_emergency() {
 #[tokio::test]
 async fn a_request_outside_the_namespaces_of_rotations_issues_nothing() {
     let mut site = Site::new(leased("24h"), LONG, 0, None);
-    site.world.options.generators.push(std::sync::Arc::new(site.services.clone()));
+    site.world.options.generators.push(site.services.kind());
 
     let _operator = site.world.start("operator", |_| {}).await;
     site.annotate(ROTATE, "".into());

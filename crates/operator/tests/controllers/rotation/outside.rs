@@ -14,8 +14,9 @@ use coffer_operator::holders::{
     CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy,
 };
 use coffer_providers::contract::{
-    Generated, Generator, Lifetime, OpenSessions, ProviderContext, ProviderError, Relation, SecretMap,
-    Survey, ValidCredential,
+    CheckLogin, Generated, Generator, GeneratorCapabilities, GeneratorKind, Inspect, Lifetime, ListSessions,
+    OpenSessions, Properties, ProviderContext, ProviderError, Relation, Renew, Revoke, SecretMap, Survey,
+    ValidCredential,
 };
 use coffer_providers::login::{Outcome, SessionWatch, Sessions};
 use coffer_runtime::api::ObjectKey;
@@ -407,13 +408,40 @@ fn index(lease: &Json) -> usize {
     usize::try_from(lease.as_u64().unwrap()).unwrap() - 1
 }
 
-#[async_trait]
-impl Generator for Services {
-    fn kind(&self) -> &'static str {
-        self.outside.lock().kind.unwrap_or("Token")
-    }
+/// One generator of the kind that [`Services`] implements.
+struct Issuer {
+    services: Services,
+    spec: Json,
+}
 
-    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
+impl std::ops::Deref for Issuer {
+    type Target = Services;
+
+    fn deref(&self) -> &Services {
+        &self.services
+    }
+}
+
+impl Services {
+    pub(crate) fn kind(&self) -> GeneratorKind {
+        let (services, outside) = (self.clone(), self.outside.clone());
+        let name = outside.lock().kind.unwrap_or("Token");
+        GeneratorKind::new(name, move |spec| {
+            Ok(Arc::new(Issuer { services: services.clone(), spec: spec.clone() }))
+        })
+        .with_relation(move |issued, present| match outside.lock().has_login_check {
+            true if issued["role"] != present["role"] => Relation::Unrelated,
+            true if issued["host"] == present["host"] => Relation::SameServer,
+            true => Relation::Moved,
+            false => Relation::Unrelated,
+        })
+    }
+}
+
+#[async_trait]
+impl Generator for Issuer {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated, ProviderError> {
+        let spec = &self.spec;
         self.could_issue(spec, context).await?;
         let issue = |outside: &mut Outside, now: Duration| {
             let ends = now + outside.lifetime.0;
@@ -438,14 +466,35 @@ impl Generator for Services {
         self.call(SERVER, issue).await
     }
 
-    async fn check_issue(&self, spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
-        self.outside.lock().separate_checks += 1;
-        self.could_issue(spec, context).await
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities {
+            check_login: self.outside.lock().has_login_check.then_some(self),
+            renew: Some(self),
+            revoke: Some(self),
+            list_sessions: Some(self),
+            inspect: Some(self),
+            ..GeneratorCapabilities::default()
+        }
     }
 
+    fn properties(&self) -> Properties {
+        let outside = self.outside.lock();
+        Properties {
+            // A database shows whether it has disabled a login, so no failed login has to confirm that.
+            needs_confirmation: outside.has_login_check
+                && outside.kind != Some("DatabaseLogin")
+                && self.mistake != Some(Mistake::TrustsRevocation),
+            delivery_delay: seconds(self.spec["deliveryDelay"].as_u64().unwrap_or_default()),
+            replaces_rejected: self.spec["replaceWhenRejected"] == true,
+            ..Properties::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Renew for Issuer {
     async fn renew(
         &self,
-        _: &Json,
         lease: &Json,
         _: Lifetime,
         _: &ProviderContext,
@@ -467,31 +516,23 @@ impl Generator for Services {
         };
         self.call(SERVER, renew).await
     }
+}
 
-    fn needs_confirmation(&self) -> bool {
-        // A database shows whether it has disabled a login, so no failed login has to confirm that.
-        let outside = self.outside.lock();
-        outside.has_login_check
-            && outside.kind != Some("DatabaseLogin")
-            && self.mistake != Some(Mistake::TrustsRevocation)
-    }
-
-    fn relation(&self, issued: &Json, present: &Json) -> Relation {
-        match self.outside.lock().has_login_check {
-            true if issued["role"] != present["role"] => Relation::Unrelated,
-            true if issued["host"] == present["host"] => Relation::SameServer,
-            true => Relation::Moved,
-            false => Relation::Unrelated,
-        }
+#[async_trait]
+impl Inspect for Issuer {
+    async fn check_issue(&self, context: &ProviderContext) -> Result<(), ProviderError> {
+        let spec = &self.spec;
+        self.outside.lock().separate_checks += 1;
+        self.could_issue(spec, context).await
     }
 
     async fn survey(
         &self,
-        spec: &Json,
         lease: &Json,
         checks_issue: bool,
         context: &ProviderContext,
     ) -> Result<Option<Survey>, ProviderError> {
+        let spec = &self.spec;
         if !self.outside.lock().lists_credentials {
             return Ok(None);
         }
@@ -510,28 +551,11 @@ impl Generator for Services {
         let check = if checks_issue { Some(self.could_issue(spec, context).await) } else { None };
         Ok(Some(Survey { others, check }))
     }
+}
 
-    fn identity_recipient(&self, spec: &Json, _: &Json) -> Option<String> {
-        spec["sendsIdentityTo"].as_str().map(str::to_owned)
-    }
-
-    fn delivery_delay(&self, spec: &Json) -> Duration {
-        seconds(spec["deliveryDelay"].as_u64().unwrap_or_default())
-    }
-
-    fn replaces_rejected(&self, spec: &Json) -> bool {
-        spec["replaceWhenRejected"] == true
-    }
-
-    async fn check(
-        &self,
-        _: &Json,
-        values: &SecretMap,
-        _: &ProviderContext,
-    ) -> Result<Option<Outcome>, ProviderError> {
-        if !self.outside.lock().has_login_check {
-            return Ok(None);
-        }
+#[async_trait]
+impl CheckLogin for Issuer {
+    async fn check_login(&self, values: &SecretMap, _: &ProviderContext) -> Result<Outcome, ProviderError> {
         let login = |outside: &mut Outside, now| {
             let token = std::str::from_utf8(values["token"].expose()).unwrap();
             let works = match self.mistake {
@@ -540,24 +564,22 @@ impl Generator for Services {
                 _ => outside.works(token, now),
             };
             outside.rejections += usize::from(!works);
-            Some(if works { Outcome::Accepted } else { Outcome::Rejected("no such user".to_owned()) })
+            if works { Outcome::Accepted } else { Outcome::Rejected("no such user".to_owned()) }
         };
         self.call(LOGIN, login).await
     }
+}
 
-    async fn sessions(
-        &self,
-        spec: &Json,
-        _: &Json,
-        context: &ProviderContext,
-    ) -> Result<Option<Sessions>, ProviderError> {
+#[async_trait]
+impl ListSessions for Issuer {
+    async fn sessions(&self, _: &Json, context: &ProviderContext) -> Result<Option<Sessions>, ProviderError> {
+        let spec = &self.spec;
         self.log_in(spec, context).await?;
         self.call(LOGIN, |outside, _| Some(Sessions::Count(outside.sessions))).await
     }
 
     async fn watch_sessions(
         &self,
-        _: &Json,
         lease: Option<&Json>,
         successors: &[Json],
         _: &ProviderContext,
@@ -571,14 +593,22 @@ impl Generator for Services {
         let number = |lease: &Json| index(lease) + 1;
         Ok(Some(Box::new(Watch::new(self, lease.map(number), successors.iter().map(number)))))
     }
+}
 
-    async fn cleanup(
+#[async_trait]
+impl Revoke for Issuer {
+    fn identity_recipient(&self, _: &Json) -> Option<String> {
+        let spec = &self.spec;
+        spec["sendsIdentityTo"].as_str().map(str::to_owned)
+    }
+
+    async fn revoke(
         &self,
-        spec: &Json,
         lease: &Json,
         _sessions: OpenSessions,
         context: &ProviderContext,
     ) -> Result<(), ProviderError> {
+        let spec = &self.spec;
         self.log_in(spec, context).await?;
         let revoke = |outside: &mut Outside, now: Duration| {
             let id = index(lease) + 1;

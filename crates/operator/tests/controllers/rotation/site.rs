@@ -13,7 +13,6 @@ use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::rotation::{RECORD, RETIRE, REVOKE, Rotation, UNDO, WHEN_UNUSED};
 use coffer_operator::holders::Rotations;
 use coffer_operator::rotation_requests::{NotRevocable, Scope};
-use coffer_providers::contract::Generator;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::metrics::Registry;
 use coffer_sim::random::SeededRandom;
@@ -123,11 +122,11 @@ impl Site {
         }
         self.world.options.rotations = Some(rotations);
 
-        self.world.options.generators.retain(|generator| generator.kind() != Generator::kind(&services));
+        self.world.options.generators.retain(|generator| generator.name != services.kind().name);
         let has_one_password = self.outside().only_password.is_some();
         self.world.options.generators.push(match has_one_password {
-            true => Arc::new(Account(services.clone())),
-            false => Arc::new(services.clone()),
+            true => Account(services.clone()).kind(),
+            false => services.kind(),
         });
 
         let interceptor =

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Address, Capabilities, Clients, Destination, Document, Find, Found, Generated, Generator, OpenSessions,
-    Provider, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap,
-    SecretWriter, SecretsClient, Validation,
+    Address, Capabilities, Clients, Destination, Document, Find, Found, Generated, Generator,
+    GeneratorCapabilities, OpenSessions, Provider, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Revoke, Scope, SecretMap, SecretWriter, SecretsClient, Validation,
 };
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
@@ -150,11 +150,7 @@ impl Services {
 
 #[async_trait]
 impl Generator for Services {
-    fn kind(&self) -> &'static str {
-        self.backend
-    }
-
-    async fn issue(&self, _: &Json, _: &ProviderContext) -> Result<Generated, ProviderError> {
+    async fn issue(&self, _: &ProviderContext) -> Result<Generated, ProviderError> {
         let issue = |outside: &mut Outside| {
             if self.backend == "Password" {
                 outside.passwords += 1;
@@ -172,10 +168,16 @@ impl Generator for Services {
         self.call("tokens", issue).await
     }
 
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities { revoke: Some(self), ..GeneratorCapabilities::default() }
+    }
+}
+
+#[async_trait]
+impl Revoke for Services {
     /// Revokes a token, and checks that no Secret or store still has it (invariant 6).
-    async fn cleanup(
+    async fn revoke(
         &self,
-        _: &Json,
         state: &Json,
         _sessions: OpenSessions,
         _: &ProviderContext,

@@ -335,7 +335,11 @@ impl Run {
             services.link.process = faults.process;
         });
         let service = |backend| Arc::new(Services { backend, ..services.clone() });
-        self.world.options.generators = vec![service("Token"), service("Password")];
+        let kind = |name| {
+            let generator = service(name);
+            coffer_providers::contract::GeneratorKind::new(name, move |_| Ok(generator.clone()))
+        };
+        self.world.options.generators = vec![kind("Token"), kind("Password")];
 
         let Services { link, outside, api, .. } = services.clone();
         let client = self.world.api.intercepted_client(

@@ -18,3 +18,11 @@ pub(crate) use proof::{infisical_login, vault_login};
 pub(crate) use service::{Service, check_region};
 pub(crate) use session::{Identity, Session};
 pub(crate) use spec::{Auth, JwtAuth, SecretRef};
+
+use crate::contract::{OwnIdentity, lacks};
+
+/// Whether the `auth` of a store's or generator's `spec` leaves the login to the operator's own credentials.
+pub(crate) fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+    lacks(&spec["auth"], &["jwt", "secretRef"])
+        .then(|| OwnIdentity::new("a spec without auth.jwt or auth.secretRef"))
+}

@@ -20,14 +20,19 @@ use self::spec::Spec;
 use self::user::Account;
 use super::issuing;
 use crate::contract::{
-    AdministratorSecret, Cause, Claim, FailureKind, Generated, GeneratorBackend, OpenSessions, Prepared,
-    ProviderContext, ProviderError, Relation, Result, SecretMap, Survey, config, parse,
+    Cause, CheckLogin, Claim, EndHandMade, FailureKind, FindOriginal, Generated, Generator,
+    GeneratorCapabilities, GeneratorKind, Inspect, ListSessions, OpenSessions, Prepare, Prepared, Properties,
+    ProviderContext, ProviderError, Relation, Result, Revoke, SecretMap, Survey, Tested, Witness, config,
+    parse,
 };
 use crate::login::sql::{Connection, Database, Role};
 use crate::login::{Credential, Outcome, SessionWatch, Sessions};
 
-/// The `DatabaseLogin` generator.
-pub(crate) struct DatabaseLogin;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "PostgreSQL 15 and 18, MariaDB 10.11 and MySQL 8.4.";
+    GeneratorKind::of::<Spec>("DatabaseLogin", Tested { witness: Witness::RealServer, details })
+        .with_relation(relation)
+}
 
 /// Connects as the administrator, and runs `work` within the deadline.
 async fn administer<T, F: Future<Output = Result<T>>>(
@@ -91,27 +96,51 @@ fn credential(values: &SecretMap) -> Result<Credential> {
 }
 
 #[async_trait]
-impl GeneratorBackend for DatabaseLogin {
-    const KIND: &'static str = "DatabaseLogin";
-    const CAPACITY: Option<usize> = Some(2);
-    type Spec = Spec;
-
-    async fn create(_: Spec, _: &ProviderContext) -> Result<Generated> {
+impl Generator for Spec {
+    async fn issue(&self, _: &ProviderContext) -> Result<Generated> {
         Err(config("a database login has to be prepared and recorded before it is activated"))
     }
 
-    async fn choose(spec: Spec, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
-        let spec = &spec;
-        spec.database(context).await?;
-        spec.require_lasting_administrator(claim, context).await?;
-        let username = match &spec.user {
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities {
+            prepare: Some(self),
+            check_login: Some(self),
+            list_sessions: Some(self),
+            revoke: Some(self),
+            inspect: Some(self),
+            find_original: Some(self),
+            end_hand_made: Some(self),
+            ..GeneratorCapabilities::default()
+        }
+    }
+
+    fn properties(&self) -> Properties {
+        Properties {
+            capacity: Some(2),
+            account: self.user.clone(),
+            changes_in_place: self.has_one_slot(),
+            administrator_secret: self.administrator_secret(),
+            shares_administrator: self.has_shared_administrator(),
+            delivery_delay: self.delivery_delay.map(Duration::from).unwrap_or_default(),
+            replaces_rejected: self.replace_when_rejected,
+            needs_confirmation: false,
+        }
+    }
+}
+
+#[async_trait]
+impl Prepare for Spec {
+    async fn prepare(&self, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
+        self.database(context).await?;
+        self.require_lasting_administrator(claim, context).await?;
+        let username = match &self.user {
             None => {
                 let work = |mut server: Box<dyn Connection>| async move {
-                    role::free_name(&mut *server, spec, context).await
+                    role::free_name(&mut *server, self, context).await
                 };
-                administer(spec, context, work).await?
+                administer(self, context, work).await?
             }
-            Some(user) if spec.has_one_slot() => {
+            Some(user) if self.has_one_slot() => {
                 let work = |mut server: Box<dyn Connection>| async move {
                     // An emergency skips this check, so that enabling the account does not revive a leaked password.
                     if !claim.is_emergency {
@@ -119,12 +148,12 @@ impl GeneratorBackend for DatabaseLogin {
                     }
                     in_place::check_issue(server, user).await
                 };
-                administer(spec, context, work).await?;
+                administer(self, context, work).await?;
                 user.clone()
             }
             Some(user) => {
-                let work = |server| async { Account::lock(server, spec, context).await?.occupants() };
-                if let Some(valid) = administer(spec, context, work).await? {
+                let work = |server| async { Account::lock(server, self, context).await?.occupants() };
+                if let Some(valid) = administer(self, context, work).await? {
                     return Ok(Prepared::Full(valid));
                 }
                 user.clone()
@@ -132,157 +161,143 @@ impl GeneratorBackend for DatabaseLogin {
         };
 
         let data = values(
-            spec.database(context).await?,
-            &(username.clone() + &spec.username_suffix),
+            self.database(context).await?,
+            &(username.clone() + &self.username_suffix),
             issuing::password(context)?,
         );
         let state = State { username, id: issuing::random(context)?, claim: claim.clone() };
         Ok(Prepared::Ready(Generated::with_state(data, json!(state))))
     }
 
-    async fn enable(spec: Spec, prepared: &Generated, context: &ProviderContext) -> Result<()> {
+    async fn activate(&self, prepared: &Generated, context: &ProviderContext) -> Result<()> {
         let state = || parse(prepared.state.as_ref().unwrap_or(&Json::Null), "invalid state");
         let password = text(&prepared.data, "password")?;
 
         let work = |server| async {
-            match spec.user {
-                Some(ref user) if spec.has_one_slot() => {
-                    in_place::change(server, user, password, spec.password_format).await.map(|()| Vec::new())
+            match self.user {
+                Some(ref user) if self.has_one_slot() => {
+                    in_place::change(server, user, password, self.password_format).await.map(|()| Vec::new())
                 }
-                Some(_) => Account::lock(server, &spec, context)
+                Some(_) => Account::lock(server, self, context)
                     .await?
                     .add(&state()?, password)
                     .await
                     .map(|()| Vec::new()),
-                None => role::enable(server, &spec, &state()?, password, context).await,
+                None => role::enable(server, self, &state()?, password, context).await,
             }
         };
-        for warning in administer(&spec, context, work).await? {
+        for warning in administer(self, context, work).await? {
             context.warn(&warning);
         }
         Ok(())
     }
+}
 
-    async fn try_login(spec: Spec, values: &SecretMap, context: &ProviderContext) -> Result<Option<Outcome>> {
+#[async_trait]
+impl CheckLogin for Spec {
+    async fn check_login(&self, values: &SecretMap, context: &ProviderContext) -> Result<Outcome> {
         let credential = credential(values)?;
-        let database = spec.database(context).await?;
+        let database = self.database(context).await?;
 
         // After an edit of the generator, the present login can belong to another role.
-        let name = credential.username.strip_suffix(&spec.username_suffix).unwrap_or_default();
-        if spec.user.is_some() || !logins::is_login_of(&spec, name) {
-            return Ok(Some(database.try_login(&credential, context).await));
+        let name = credential.username.strip_suffix(&self.username_suffix).unwrap_or_default();
+        if self.user.is_some() || !logins::is_login_of(self, name) {
+            return Ok(database.try_login(&credential, context).await);
         }
 
         let has_connected = AtomicBool::new(false);
         let check = async {
             let mut server = database.connect(&credential, Role::Application, context).await?;
             has_connected.store(true, Ordering::Relaxed);
-            role::check_login(&mut *server, &spec, name, context).await
+            role::check_login(&mut *server, self, name, context).await
         };
-        Ok(Some(match Outcome::of(database.with_deadline(context, check).await) {
+        Ok(match Outcome::of(database.with_deadline(context, check).await) {
             // The login has worked, so an inspection that fails or runs out of time must not withhold it.
             Outcome::Unreachable(_) if has_connected.load(Ordering::Relaxed) => Outcome::Accepted,
             outcome => outcome,
-        }))
+        })
     }
+}
 
-    async fn count_sessions(spec: Spec, state: &Json, context: &ProviderContext) -> Result<Option<Sessions>> {
+#[async_trait]
+impl ListSessions for Spec {
+    async fn sessions(&self, state: &Json, context: &ProviderContext) -> Result<Option<Sessions>> {
         let State { username, .. } = parse(state, "invalid state")?;
         // A server cannot distinguish the sessions of one user's two passwords.
-        if spec.user.is_some() || !logins::is_login_of(&spec, &username) {
+        if self.user.is_some() || !logins::is_login_of(self, &username) {
             return Ok(None);
         }
         let count =
-            administer(&spec, context, |mut server| async move { server.sessions(Some(&username)).await });
+            administer(self, context, |mut server| async move { server.sessions(Some(&username)).await });
         Ok(Some(Sessions::of(count.await)))
     }
 
-    async fn open_session_watch(
-        spec: Spec,
+    async fn watch_sessions(
+        &self,
         state: Option<&Json>,
         successors: &[Json],
         context: &ProviderContext,
     ) -> Result<Option<Box<dyn SessionWatch>>> {
         let login = |state: &Json| {
             let State { username, .. } = parse(state, "invalid state").ok()?;
-            logins::is_login_of(&spec, &username).then_some(username)
+            logins::is_login_of(self, &username).then_some(username)
         };
         // A hand-made login normally has the name of the role. The sessions of two passwords of a `user` look alike.
-        let user = state.map_or_else(|| Some(spec.role.clone()), login);
-        let Some(user) = user.filter(|_| spec.user.is_none()) else { return Ok(None) };
+        let user = state.map_or_else(|| Some(self.role.clone()), login);
+        let Some(user) = user.filter(|_| self.user.is_none()) else { return Ok(None) };
 
         let successors = successors.iter().filter_map(login).collect();
-        let database = spec.database(context).await?;
-        let administrator = spec.administrator(context).await?;
+        let database = self.database(context).await?;
+        let administrator = self.administrator(context).await?;
         database.watch_sessions(&administrator, Some(user), successors, context).await.map(Some)
     }
+}
 
-    async fn release(
-        spec: Spec,
-        state: &Json,
-        sessions: OpenSessions,
-        context: &ProviderContext,
-    ) -> Result<()> {
-        disable(&spec, state, sessions == OpenSessions::End, context).await
+#[async_trait]
+impl Revoke for Spec {
+    async fn revoke(&self, state: &Json, sessions: OpenSessions, context: &ProviderContext) -> Result<()> {
+        disable(self, state, sessions == OpenSessions::End, context).await
     }
+}
 
-    fn account_of(spec: &Spec) -> Option<String> {
-        spec.user.clone()
-    }
-
-    fn has_one_slot(spec: &Spec) -> bool {
-        spec.has_one_slot()
-    }
-
-    fn administrator_secret_of(spec: &Spec) -> Option<AdministratorSecret> {
-        spec.administrator_secret()
-    }
-
-    fn compare_specs(issued: &Json, present: &Json) -> Relation {
-        match [issued, present].map(|spec| parse::<Spec>(spec, "invalid spec")) {
-            [Ok(issued), Ok(present)] => issued.relation(&present),
-            _ => Relation::Unrelated,
-        }
-    }
-
-    async fn check_server(spec: Spec, context: &ProviderContext) -> Result<()> {
-        let spec = &spec;
+#[async_trait]
+impl Inspect for Spec {
+    async fn check_issue(&self, context: &ProviderContext) -> Result<()> {
         let work = |mut server: Box<dyn Connection>| async move {
-            match spec.user {
-                Some(ref user) if spec.has_one_slot() => in_place::check_issue(server, user).await,
-                Some(_) => Account::lock(server, spec, context).await?.check_issue(spec).await,
-                None => role::check_issue(&mut *server, spec, context).await,
+            match self.user {
+                Some(ref user) if self.has_one_slot() => in_place::check_issue(server, user).await,
+                Some(_) => Account::lock(server, self, context).await?.check_issue(self).await,
+                None => role::check_issue(&mut *server, self, context).await,
             }
         };
-        administer(spec, context, work).await
+        administer(self, context, work).await
     }
 
-    async fn survey_server(
-        spec: Spec,
+    async fn survey(
+        &self,
         state: &Json,
         checks_issue: bool,
         context: &ProviderContext,
     ) -> Result<Option<Survey>> {
-        let spec = &spec;
         let state = &parse(state, "invalid state")?;
         // The check comes last, because its failure can leave a transaction aborted.
         let work = |mut server: Box<dyn Connection>| async move {
-            Ok(match spec.user {
-                Some(ref user) if spec.has_one_slot() => (
+            Ok(match self.user {
+                Some(ref user) if self.has_one_slot() => (
                     Vec::new(),
                     if checks_issue { Some(in_place::check_issue(server, user).await) } else { None },
                 ),
                 Some(_) => {
-                    let mut account = Account::lock(server, spec, context).await?;
+                    let mut account = Account::lock(server, self, context).await?;
                     let others = account.survey(state).await?;
-                    (others, if checks_issue { Some(account.check_issue(spec).await) } else { None })
+                    (others, if checks_issue { Some(account.check_issue(self).await) } else { None })
                 }
                 None => {
-                    let others = role::survey(&mut *server, spec, state, context).await?;
+                    let others = role::survey(&mut *server, self, state, context).await?;
                     (
                         others,
                         if checks_issue {
-                            Some(role::check_issue(&mut *server, spec, context).await)
+                            Some(role::check_issue(&mut *server, self, context).await)
                         } else {
                             None
                         },
@@ -290,38 +305,35 @@ impl GeneratorBackend for DatabaseLogin {
                 }
             })
         };
-        let (others, mut check) = administer(spec, context, work).await?;
+        let (others, mut check) = administer(self, context, work).await?;
         if let Some(Err(error)) = check {
-            check = Some(Err(error.context(&spec.database(context).await?.to_string())));
+            check = Some(Err(error.context(&self.database(context).await?.to_string())));
         }
         Ok(Some(Survey { others, check }))
     }
+}
 
-    async fn find_original(
-        spec: Spec,
-        target: &SecretMap,
-        context: &ProviderContext,
-    ) -> Result<Option<Generated>> {
-        user::find_original(&spec, target, context).await
+#[async_trait]
+impl FindOriginal for Spec {
+    async fn original(&self, target: &SecretMap, context: &ProviderContext) -> Result<Option<Generated>> {
+        user::find_original(self, target, context).await
+    }
+}
+
+#[async_trait]
+impl EndHandMade for Spec {
+    async fn may_end_hand_made(&self, login: &SecretMap, context: &ProviderContext) -> Result<bool> {
+        hand_made::may_end(self, &credential(login)?, context).await
     }
 
-    async fn may_remove_hand_made(spec: Spec, login: &SecretMap, context: &ProviderContext) -> Result<bool> {
-        hand_made::may_end(&spec, &credential(login)?, context).await
+    async fn end_hand_made(&self, login: &SecretMap, context: &ProviderContext) -> Result<()> {
+        hand_made::end(self, &credential(login)?, context).await
     }
+}
 
-    async fn remove_hand_made(spec: Spec, login: &SecretMap, context: &ProviderContext) -> Result<()> {
-        hand_made::end(&spec, &credential(login)?, context).await
-    }
-
-    fn has_shared_administrator(spec: &Spec) -> bool {
-        spec.has_shared_administrator()
-    }
-
-    fn delay(spec: &Spec) -> Duration {
-        spec.delivery_delay.map(Duration::from).unwrap_or_default()
-    }
-
-    fn wants_replacement(spec: &Spec) -> bool {
-        spec.replace_when_rejected
+fn relation(issued: &Json, present: &Json) -> Relation {
+    match [issued, present].map(|spec| parse::<Spec>(spec, "invalid spec")) {
+        [Ok(issued), Ok(present)] => issued.relation(&present),
+        _ => Relation::Unrelated,
     }
 }

@@ -18,23 +18,24 @@ use self::spec::{Call, Spec};
 use super::issuing;
 use crate::client::Method;
 use crate::contract::{
-    Cause, Claim, Generated, GeneratorBackend, OpenSessions, Prepared, ProviderContext, ProviderError,
-    Relation, Result, SecretMap, config, parse,
+    Cause, CheckLogin, Claim, Generated, Generator, GeneratorCapabilities, GeneratorKind, OpenSessions,
+    Prepare, Prepared, Properties, ProviderContext, ProviderError, Relation, Result, Revoke, SecretMap,
+    Tested, Witness, config, parse,
 };
 use crate::login::Outcome;
 use crate::stores::support::is_html;
 use crate::stores::webhook::endpoint::Operation;
 
-/// The `HttpCredential` generator.
-pub(crate) struct HttpCredential;
+pub(super) fn kind() -> GeneratorKind {
+    let details = "Gitea, Meilisearch, OpenBao and RabbitMQ.";
+    GeneratorKind::of::<Spec>("HttpCredential", Tested { witness: Witness::RealServer, details })
+        .with_relation(relation)
+}
 
 #[async_trait]
-impl GeneratorBackend for HttpCredential {
-    const KIND: &'static str = "HttpCredential";
-    const NEEDS_CONFIRMATION: bool = true;
-    type Spec = Spec;
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+impl Generator for Spec {
+    async fn issue(&self, context: &ProviderContext) -> Result<Generated> {
+        let spec = self.clone();
         spec.validate()?;
         let result =
             spec.result.ok_or_else(|| config("chosen values have to be recorded before their issue"))?;
@@ -65,11 +66,29 @@ impl GeneratorBackend for HttpCredential {
         }
     }
 
-    fn chooses_values(spec: &Spec) -> bool {
-        spec.choose.is_some()
+    fn capabilities(&self) -> GeneratorCapabilities<'_> {
+        GeneratorCapabilities {
+            prepare: self.choose.as_ref().map(|_| self as &dyn Prepare),
+            check_login: Some(self),
+            revoke: Some(self),
+            ..GeneratorCapabilities::default()
+        }
     }
 
-    async fn choose(spec: Spec, _: &Claim, context: &ProviderContext) -> Result<Prepared> {
+    fn properties(&self) -> Properties {
+        Properties {
+            needs_confirmation: true,
+            delivery_delay: self.delivery_delay.map(Duration::from).unwrap_or_default(),
+            replaces_rejected: self.replace_when_rejected,
+            ..Properties::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Prepare for Spec {
+    async fn prepare(&self, _: &Claim, context: &ProviderContext) -> Result<Prepared> {
+        let spec = self.clone();
         spec.validate()?;
         let choice = spec.choose.ok_or_else(|| config("the service chooses these values"))?;
         let id = format!("{}{:.12}", choice.username_prefix, issuing::random(context)?);
@@ -92,7 +111,8 @@ impl GeneratorBackend for HttpCredential {
         }
     }
 
-    async fn enable(spec: Spec, prepared: &Generated, context: &ProviderContext) -> Result<()> {
+    async fn activate(&self, prepared: &Generated, context: &ProviderContext) -> Result<()> {
+        let spec = self.clone();
         let mut session = Session::new(spec.login, spec.secrets, context);
         let issue = session.endpoint(spec.issue, Method::POST).await?;
         let Err(error) = issue.call(Operation::Generate, prepared.data.clone()).await else { return Ok(()) };
@@ -103,37 +123,32 @@ impl GeneratorBackend for HttpCredential {
             _ => Err(failed_step("issue", error)),
         }
     }
+}
 
-    async fn try_login(spec: Spec, values: &SecretMap, context: &ProviderContext) -> Result<Option<Outcome>> {
-        check(&mut Session::new(spec.login, spec.secrets, context), spec.check, values).await.map(Some)
+#[async_trait]
+impl CheckLogin for Spec {
+    async fn check_login(&self, values: &SecretMap, context: &ProviderContext) -> Result<Outcome> {
+        let spec = self.clone();
+        check(&mut Session::new(spec.login, spec.secrets, context), spec.check, values).await
     }
+}
 
-    async fn release(
-        spec: Spec,
-        state: &Json,
-        _sessions: OpenSessions,
-        context: &ProviderContext,
-    ) -> Result<()> {
+#[async_trait]
+impl Revoke for Spec {
+    async fn revoke(&self, state: &Json, _sessions: OpenSessions, context: &ProviderContext) -> Result<()> {
+        let spec = self.clone();
         let State { id } = parse(state, "error parsing generator state")?;
         let revoker = Session::new(spec.login, spec.secrets, context).revoker(spec.revoke).await?;
         revoker.revoke(&id).await.map_err(|error| failed_step("revoke", error))
     }
+}
 
-    fn compare_specs(issued: &Json, present: &Json) -> Relation {
-        // These fields decide what an identifier stands for.
-        let is_unchanged = |field| issued.pointer(field) == present.pointer(field);
-        match ["/issue/url", "/result/id", "/result/keys", "/secrets"].into_iter().all(is_unchanged) {
-            true => Relation::SameServer,
-            false => Relation::Unrelated,
-        }
-    }
-
-    fn wants_replacement(spec: &Spec) -> bool {
-        spec.replace_when_rejected
-    }
-
-    fn delay(spec: &Spec) -> Duration {
-        spec.delivery_delay.map(Duration::from).unwrap_or_default()
+fn relation(issued: &Json, present: &Json) -> Relation {
+    // These fields decide what an identifier stands for.
+    let is_unchanged = |field| issued.pointer(field) == present.pointer(field);
+    match ["/issue/url", "/result/id", "/result/keys", "/secrets"].into_iter().all(is_unchanged) {
+        true => Relation::SameServer,
+        false => Relation::Unrelated,
     }
 }
 

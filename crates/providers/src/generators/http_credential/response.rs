@@ -25,7 +25,7 @@ const LISTED_PATHS: usize = 20;
 /// The longest JSON path, in bytes, that an error suggests when the spec's path selects nothing.
 const LONGEST_PATH: usize = 60;
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Paths {
     /// The keys to deliver, each with the JSONPath of its value.

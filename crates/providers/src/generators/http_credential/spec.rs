@@ -15,7 +15,7 @@ use crate::stores::webhook::spec::{RequestSpec, TemplateSecret};
 pub(super) const LOGIN: &str = "login";
 
 /// Issues, checks and revokes a token with one HTTP request each.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Spec {
     /// A request for the administrator's session. It precedes each request whose templates use `.login.KEY`.
@@ -45,7 +45,7 @@ pub(crate) struct Spec {
     pub(super) delivery_delay: Option<DeliveryDelay>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 pub(super) struct Login {
     #[serde(flatten)]
     pub(super) request: RequestSpec,
@@ -54,7 +54,7 @@ pub(super) struct Login {
     pub(super) keys: BTreeMap<String, String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Choice {
     /// The start of each name. Twelve random hexadecimal digits follow it.
@@ -62,7 +62,7 @@ pub(super) struct Choice {
     pub(super) username_prefix: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 pub(super) struct Call {
     #[serde(flatten)]
     pub(super) request: RequestSpec,
@@ -71,7 +71,7 @@ pub(super) struct Call {
     pub(super) expect: BTreeMap<String, String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Revocation {
     #[serde(flatten)]

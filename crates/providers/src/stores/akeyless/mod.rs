@@ -13,7 +13,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Clients, Condition, Evidence, Operation, OwnIdentity, ProviderContext, Result, Scope,
+    Selectors, StoreBackend, Support, Tested, Witness, config, lacks,
 };
 
 /// The provider label of call metrics.
@@ -32,6 +33,13 @@ impl StoreBackend for Akeyless {
         tags: Support::Limited("their values are the tags"),
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::LIKE_PROXY;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 except for AWS, Azure, Google Cloud and ServiceAccount logins \
+                  and for paging.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -62,6 +70,15 @@ impl StoreBackend for Akeyless {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.url().to_owned())
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        let auth = &spec["authSecretRef"];
+        let access_type = Condition::Secret(auth["secretRef"]["accessType"].clone(), |access_type| {
+            matches!(access_type, b"aws_iam" | b"azure_ad" | b"gcp")
+        });
+        lacks(auth, &["kubernetesAuth", "serviceAccountRef"])
+            .then(|| OwnIdentity::new("authSecretRef.secretRef.accessType").only_if(access_type))
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

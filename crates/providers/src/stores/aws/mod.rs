@@ -22,8 +22,9 @@ use spec::{Deletion, SessionTagsPolicy, StoreService};
 use super::cloud::{self, Tags};
 use crate::budget::Listing;
 use crate::contract::{
-    Address, Capabilities, Clients, Document, EventSource, Find, NameFilter, PropertySupport,
-    ProviderContext, RemoteRef, Result, Scope, SecretMap, Selectors, StoreBackend, config,
+    Address, Capabilities, Clients, Document, EventSource, Evidence, Find, NameFilter, Operation,
+    OwnIdentity, PropertySupport, ProviderContext, RemoteRef, Result, Scope, SecretMap, Selectors,
+    StoreBackend, Tested, Witness, config,
 };
 use crate::credentials::aws::{Api, Auth, Identity, Service, Session, check_region};
 
@@ -47,6 +48,13 @@ impl StoreBackend for Aws {
             ..Selectors::KEY_ONLY
         },
     ];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Emulator,
+        details: "moto 5.2.5 with signature and policy checks, and compared with ESO 0.16.2 on moto; mocks for \
+                  certificate export and the operator's own credentials.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -68,6 +76,10 @@ impl StoreBackend for Aws {
             StoreService::ParameterStore => 1,
             StoreService::CertificateManager => 2,
         }]
+    }
+
+    fn own_identity(spec: &Json) -> Option<OwnIdentity> {
+        crate::credentials::aws::own_identity(spec).map(OwnIdentity::for_vendor)
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -13,8 +13,9 @@ pub use spec::Spec;
 
 use super::cloud;
 use crate::contract::{
-    Address, Capabilities, Clients, Diagnosis, EventSource, Find, NameFilter, ProviderContext, Rejection,
-    Result, Scope, Selectors, StoreBackend, config,
+    Address, Capabilities, Clients, Diagnosis, EventSource, Evidence, Find, NameFilter, Operation,
+    OwnIdentity, ProviderContext, Rejection, Result, Scope, Selectors, StoreBackend, Tested, Witness, config,
+    lacks,
 };
 
 /// The `azurekv` provider.
@@ -25,6 +26,13 @@ impl StoreBackend for AzureKeyVault {
     const KEY: &'static str = "azurekv";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] = &[Selectors::ALL];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock that verifies credentials, and compared with ESO 0.16.2 on that mock (without managed \
+                  identity and `useAzureSDK`).",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -64,6 +72,17 @@ impl StoreBackend for AzureKeyVault {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.vault_url.clone())
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        let identity = OwnIdentity::new(match spec["authType"].as_str()? {
+            "ManagedIdentity" => "authType: ManagedIdentity",
+            "WorkloadIdentity" if lacks(spec, &["serviceAccountRef"]) => {
+                "authType: WorkloadIdentity without serviceAccountRef"
+            }
+            _ => return None,
+        });
+        Some(if spec["useAzureSDK"] == true { identity } else { identity.for_vendor() })
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

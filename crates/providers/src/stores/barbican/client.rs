@@ -6,12 +6,11 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::keystone::Api;
-use crate::absence::absent_if;
 use crate::budget::Listing;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
     Cause, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation, config,
+    SecretsClient, Validation, absent_if, config,
 };
 use crate::https::segment;
 

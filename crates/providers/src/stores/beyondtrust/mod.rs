@@ -9,7 +9,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::unverified;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, StoreBackend, Tested,
+    Witness, config,
+};
 
 const NO_AUTH: &str = "set auth.apiKey, or both auth.clientId and auth.clientSecret";
 
@@ -20,6 +23,13 @@ pub struct BeyondTrust;
 impl StoreBackend for BeyondTrust {
     const KEY: &'static str = "beyondtrust";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Push];
+    const ABSENCE: Evidence = Evidence::Listing;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 for both logins and managed accounts, and with BeyondTrust's Go \
+                  SDK 1.3.0 for Secrets Safe reads and pushes; client certificates are untested.",
+    };
     type Spec = Spec;
 
     fn validate(Spec { auth, server }: &Spec, scope: &Scope) -> Result<Vec<String>> {

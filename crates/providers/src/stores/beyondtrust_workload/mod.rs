@@ -9,8 +9,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
-    config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config,
 };
 use crate::credentials::identifiers::is_uuid;
 
@@ -27,6 +27,12 @@ impl StoreBackend for BeyondTrustWorkload {
         extract_property: PropertySupport::Shared,
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find];
+    const ABSENCE: Evidence = Evidence::LIKE_PROXY;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "only a mock written from the source of ESO 2.9; no other client has used it.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

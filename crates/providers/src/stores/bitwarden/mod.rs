@@ -8,7 +8,8 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use crate::contract::{
-    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, Selectors, StoreBackend,
+    Support, Tested, Witness, config,
 };
 
 const NO_CA: &str = "Neither CA nor CA bundle is configured; user is expected to provide certificate information via volume mount.";
@@ -21,6 +22,10 @@ impl StoreBackend for Bitwarden {
     const KEY: &'static str = "bitwardensecretsmanager";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] = &[Selectors { name: Support::Applied, ..Selectors::KEY_ONLY }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::Listing;
+    const TESTED: Tested =
+        Tested { witness: Witness::Mock, details: "a mock of the SDK server, shared with ESO 0.16.2." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {

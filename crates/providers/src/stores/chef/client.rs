@@ -9,10 +9,10 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 
 use super::Spec;
-use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
-    Document, FailureKind, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, FailureKind, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, absent_if,
+    config,
 };
 use crate::credentials::jwt::RsaKey;
 use crate::https::segment;

@@ -10,7 +10,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Tested, Witness, config,
 };
 use crate::credentials::jwt::RsaKey;
 
@@ -26,6 +27,12 @@ impl StoreBackend for Chef {
         extract_property: PropertySupport::Rejected,
         ..Selectors::KEY_ONLY
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Emulator,
+        details: "goiardi 0.11.10, and a mock shared with ESO 0.16.2; not Chef Infra Server.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

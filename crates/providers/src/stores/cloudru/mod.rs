@@ -9,8 +9,8 @@ pub use spec::Spec;
 
 use super::cloud::check_namespaces;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
-    config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config,
 };
 
 /// The `cloudrusm` provider.
@@ -25,6 +25,10 @@ impl StoreBackend for CloudRu {
         extract_property: PropertySupport::Shared,
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested =
+        Tested { witness: Witness::Mock, details: "a mock, shared with ESO 0.16.2 except for `find.path`." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -11,7 +11,8 @@ pub use spec::Spec;
 
 use super::cloud::check_namespaces;
 use crate::contract::{
-    Address, Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Address, Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config,
 };
 
 const NO_JWT: &str = "must specify Auth.Jwt.SecretRef or Auth.Jwt.ServiceAccountRef";
@@ -25,6 +26,13 @@ impl StoreBackend for Conjur {
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { version: Support::Rejected, metadata: Support::Rejected, ..Selectors::ALL }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::LIKE_DENIAL;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 except for pushes and for certificate and ServiceAccount \
+                  logins.",
+    };
     type Spec = Spec;
 
     /// Checks that the URL and the login method's required fields are set, and that a store of this `scope` may use the

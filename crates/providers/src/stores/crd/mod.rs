@@ -10,8 +10,8 @@ use whitelist::Whitelist;
 
 use super::kubernetes::{Kubernetes, check_connection};
 use crate::contract::{
-    Capabilities, Cause, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, Selectors,
-    StoreBackend, Support, config,
+    Capabilities, Cause, Clients, Diagnosis, Evidence, Operation, ProviderContext, Rejection, Result, Scope,
+    Selectors, StoreBackend, Support, Tested, Witness, config,
 };
 
 /// The `crd` provider.
@@ -27,6 +27,13 @@ impl StoreBackend for Crd {
         tags: Support::Rejected,
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::RealServer,
+        details: "kube-apiserver 1.37.2 with a ServiceAccount token; the other credentials through the \
+                  `kubernetes` provider, which shares their code.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

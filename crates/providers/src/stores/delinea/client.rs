@@ -9,11 +9,10 @@ use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::spec::Spec;
-use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation, config,
+    SecretsClient, Validation, absent_if, config,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, is_host_label, rejection};

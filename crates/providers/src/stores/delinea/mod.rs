@@ -8,7 +8,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Tested, Witness,
 };
 
 /// The `delinea` provider.
@@ -20,6 +21,9 @@ impl StoreBackend for Delinea {
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested { witness: Witness::Mock, details: "a mock, shared with ESO 0.16.2." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

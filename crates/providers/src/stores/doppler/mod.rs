@@ -9,8 +9,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, Selectors, StoreBackend,
-    Support, config,
+    Capabilities, Clients, Evidence, Find, NameFilter, Operation, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config,
 };
 
 const NO_AUTH: &str = "either auth.secretRef or auth.oidcConfig must be specified";
@@ -25,6 +25,12 @@ impl StoreBackend for Doppler {
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { name: Support::Applied, path: Support::Applied, ..Selectors::KEY_ONLY }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::Listing;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 except for OIDC and single-secret requests.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

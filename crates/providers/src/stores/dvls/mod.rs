@@ -9,7 +9,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Tested, Witness, config,
 };
 
 /// The `dvls` provider.
@@ -21,6 +22,12 @@ impl StoreBackend for Dvls {
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Push];
+    const ABSENCE: Evidence = Evidence::LIKE_PROXY;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock that receives the same requests from Devolutions' Go SDK 0.19.1.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

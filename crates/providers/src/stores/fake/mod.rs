@@ -11,9 +11,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{
-    Address, Calls, Capabilities, Clients, Destination, Document, Find, Found, Maintenance, NameFilter,
-    PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap,
-    SecretWriter, SecretsClient, Selectors, StoreBackend, Support, Validation, config,
+    Address, Calls, Capabilities, Clients, Destination, Document, Evidence, Find, Found, Maintenance,
+    NameFilter, Operation, PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef,
+    Scope, SecretMap, SecretWriter, SecretsClient, Selectors, StoreBackend, Support, Tested, Validation,
+    Witness, config,
 };
 use crate::pattern::NamePattern;
 use crate::stores::location::backend;
@@ -55,6 +56,10 @@ impl StoreBackend for Fake {
         &[Selectors { metadata: Support::Rejected, tags: Support::Rejected, ..Selectors::ALL }];
     const MAINTENANCE: Maintenance = Maintenance::NotMaintained;
     const HAS_SERVER: bool = false;
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::Listing;
+    const TESTED: Tested =
+        Tested { witness: Witness::Local, details: "the behaviour suite; no server is involved." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>, ProviderError> {

@@ -6,9 +6,10 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
-use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
-use crate::contract::{Document, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config};
+use crate::contract::{
+    Document, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, absent_if, config,
+};
 use crate::stores::cloud::{binary, string};
 
 pub(super) struct Client {

@@ -9,7 +9,8 @@ pub use spec::Spec;
 
 use super::cloud::or;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Tested, Witness, config,
 };
 use crate::references::SecretKeySelector;
 
@@ -27,6 +28,9 @@ impl StoreBackend for Fortanix {
         extract_property: PropertySupport::Applied,
         ..Selectors::KEY_ONLY
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested { witness: Witness::Mock, details: "a mock, shared with ESO 0.16.2." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -10,8 +10,9 @@ pub use spec::Spec;
 
 use super::cloud;
 use crate::contract::{
-    Address, Capabilities, Clients, Diagnosis, EventSource, Find, NameFilter, ProviderContext, Rejection,
-    Result, Scope, Selectors, StoreBackend, agree,
+    Address, Capabilities, Clients, Diagnosis, EventSource, Evidence, Find, NameFilter, Operation,
+    OwnIdentity, ProviderContext, Rejection, Result, Scope, Selectors, StoreBackend, Tested, Witness, agree,
+    lacks,
 };
 
 /// The `gcpsm` provider.
@@ -22,6 +23,12 @@ impl StoreBackend for GcpSecretManager {
     const KEY: &'static str = "gcpsm";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] = &[Selectors::ALL];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Emulator,
+        details: "drongo 0.8.0 for reads and pushes; a mock for logins, filters, paging and regional secrets.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -41,6 +48,15 @@ impl StoreBackend for GcpSecretManager {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         client::origin(&spec.location).ok()
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        let looks_up_project =
+            lacks(spec, &["projectID"]) && lacks(&spec["auth"], &["secretRef", "workloadIdentity"]);
+        let identity = crate::credentials::gcp::own_identity(spec, &spec["auth"]);
+        identity
+            .or_else(|| looks_up_project.then(|| OwnIdentity::new("a spec without projectID")))
+            .map(OwnIdentity::for_vendor)
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -8,7 +8,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::write_only;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
+use crate::contract::{
+    Capabilities, Clients, Operation, ProviderContext, Result, Scope, StoreBackend, Tested, Witness,
+};
 
 const IGNORED_ENVIRONMENT: &str = "environment is ignored without repository: secrets go to the organization";
 
@@ -19,6 +21,12 @@ pub struct GitHub;
 impl StoreBackend for GitHub {
     const KEY: &'static str = "github";
     const CAPABILITIES: Capabilities = Capabilities::WriteOnly;
+    const OPERATIONS: &'static [Operation] = &[Operation::Push];
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock that verifies signatures and decrypts values, shared with ESO 0.16.2 except for \
+                  Dependabot.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {

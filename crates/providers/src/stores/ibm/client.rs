@@ -9,11 +9,10 @@ use serde_json::Value as Json;
 
 use super::secret::{self, Reference};
 use super::spec::{Container, Spec};
-use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, ProviderContext, RemoteKey, RemoteRef, Result, RetrySettings, SecretMap, SecretsClient,
-    Validation, config,
+    Validation, absent_if, config,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::identifiers::{https_host, is_uuid};

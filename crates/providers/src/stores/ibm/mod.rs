@@ -9,8 +9,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
-    config,
+    Capabilities, Clients, Evidence, Operation, OwnIdentity, PropertySupport, ProviderContext, Result, Scope,
+    Selectors, StoreBackend, Support, Tested, Witness, config, first,
 };
 
 /// The `ibm` provider.
@@ -26,6 +26,12 @@ impl StoreBackend for Ibm {
         extract_property: PropertySupport::Applied,
         ..Selectors::KEY_ONLY
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 except for `containerAuth` and custom credentials.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -48,6 +54,10 @@ impl StoreBackend for Ibm {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.service_url.clone())
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        first(&spec["auth"], &["containerAuth"]).map(|_| OwnIdentity::new("auth.containerAuth").for_vendor())
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

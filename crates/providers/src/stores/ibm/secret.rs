@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use coffer_types::SecretBytes;
 use jiff::Timestamp;
 
-use crate::absence::absent_if;
-use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, config};
+use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, absent_if, config};
 use crate::json;
 use crate::stores::cloud::{self, malformed};
 

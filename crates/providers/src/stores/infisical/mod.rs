@@ -11,7 +11,8 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use crate::contract::{
-    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Clients, Evidence, Operation, OwnIdentity, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config, lacks,
 };
 
 /// The `infisical` provider.
@@ -27,6 +28,13 @@ impl StoreBackend for Infisical {
         tags: Support::Rejected,
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 (reads, universal auth) and Infisical's Python SDK 1.0.18 \
+                  (writes; universal, LDAP and AWS auth); the other logins only against the mock.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -58,6 +66,23 @@ impl StoreBackend for Infisical {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.api_url())
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        let methods = [
+            ("universalAuthCredentials", false),
+            ("azureAuthCredentials", true),
+            ("gcpIdTokenAuthCredentials", true),
+            ("gcpIamAuthCredentials", true),
+            ("jwtAuthCredentials", false),
+            ("ldapAuthCredentials", false),
+            ("ociAuthCredentials", false),
+            ("kubernetesAuthCredentials", true),
+            ("awsAuthCredentials", true),
+        ];
+        let auth = &spec["auth"];
+        let (method, uses_identity) = methods.into_iter().find(|(method, _)| !auth[method].is_null())?;
+        (uses_identity && lacks(&auth[method], &["serviceAccountRef"])).then(|| OwnIdentity::new(method))
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

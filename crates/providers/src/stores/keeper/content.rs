@@ -8,8 +8,7 @@ use serde::Deserialize;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::absence::absent_if;
-use crate::contract::{Result, SecretMap, config};
+use crate::contract::{Result, SecretMap, absent_if, config};
 use crate::go_json;
 use crate::json;
 use crate::stores::cloud::{malformed, or};

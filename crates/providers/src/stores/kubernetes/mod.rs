@@ -15,8 +15,8 @@ use spec::{Auth, Server};
 
 use super::cloud::or;
 use crate::contract::{
-    Capabilities, Cause, Clients, Destination, Diagnosis, Find, NameFilter, ProviderContext, Rejection,
-    Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Cause, Clients, Destination, Diagnosis, Evidence, Find, NameFilter, Operation,
+    ProviderContext, Rejection, Result, Scope, Selectors, StoreBackend, Support, Tested, Witness, config,
 };
 use crate::references::SecretKeySelector;
 
@@ -30,6 +30,9 @@ impl StoreBackend for Kubernetes {
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] = &[Selectors { version: Support::Rejected, ..Selectors::ALL }];
     const WRITES_KUBERNETES_SECRETS: bool = true;
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested { witness: Witness::RealServer, details: "real kube-apiserver." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

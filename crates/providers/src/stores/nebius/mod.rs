@@ -12,8 +12,8 @@ use spec::WorkloadIdentity;
 use super::support::require_namespace;
 use crate::client::grpc::{Address, GrpcClient};
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
-    config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config,
 };
 use crate::references::SecretKeySelector;
 
@@ -26,6 +26,13 @@ impl StoreBackend for MysteryBox {
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { version: Support::Applied, property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, checked with Nebius's Python SDK 0.6.29 except for `tokenSecretRef` and \
+                  `workloadIdentity`.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

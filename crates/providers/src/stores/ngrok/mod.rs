@@ -11,7 +11,9 @@ use super::cloud::or;
 use super::location::KnownId;
 use super::support::require_or_ignore_namespace;
 use super::write_only;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, Operation, ProviderContext, Result, Scope, StoreBackend, Tested, Witness, config,
+};
 use crate::references::SecretKeySelector;
 
 /// The `ngrok` provider.
@@ -21,6 +23,9 @@ pub struct Ngrok;
 impl StoreBackend for Ngrok {
     const KEY: &'static str = "ngrok";
     const CAPABILITIES: Capabilities = Capabilities::WriteOnly;
+    const OPERATIONS: &'static [Operation] = &[Operation::Push];
+    const TESTED: Tested =
+        Tested { witness: Witness::Mock, details: "a mock, shared with ngrok's Python SDK 0.19.0." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -9,7 +9,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, Selectors, StoreBackend,
+    Support, Tested, Witness, config,
 };
 
 const API: &str = "https://public.onboardbase.com/api/v1";
@@ -27,6 +28,9 @@ impl StoreBackend for Onboardbase {
         tags: Support::Rejected,
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find];
+    const ABSENCE: Evidence = Evidence::Listing;
+    const TESTED: Tested = Tested { witness: Witness::Mock, details: "a mock, shared with ESO 0.16.2." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -14,8 +14,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, Selectors, StoreBackend,
-    Support, config,
+    Capabilities, Clients, Evidence, Find, NameFilter, Operation, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config,
 };
 
 /// The `onepassword` provider.
@@ -31,6 +31,10 @@ impl StoreBackend for OnePassword {
         tags: Support::Limited("their keys are the tags"),
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::Listing;
+    const TESTED: Tested =
+        Tested { witness: Witness::Mock, details: "a mock of the Connect server, shared with ESO 0.16.2." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -5,10 +5,10 @@ use coffer_types::SecretBytes;
 
 use super::api::Connect;
 use super::item::{Item, Part};
-use crate::absence::absent_if;
 use crate::budget;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
+    absent_if, config,
 };
 use crate::pattern::NamePattern;
 

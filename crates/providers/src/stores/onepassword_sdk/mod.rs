@@ -18,8 +18,8 @@ use self::cache::Cache;
 use self::client::Client;
 use self::session::Session;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
-    config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config,
 };
 
 /// The `onepasswordSDK` store.
@@ -46,6 +46,13 @@ impl StoreBackend for OnePasswordSdk {
             ..Selectors::KEY_ONLY
         },
     ];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::UNSPECIFIC;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "1Password's real core on a mock of the service that verifies the login and signatures, shared \
+                  with the Go SDK 0.4.1; files and Environments had only a mock of the core.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

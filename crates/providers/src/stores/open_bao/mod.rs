@@ -14,9 +14,9 @@ pub use spec::Spec;
 use super::vault::{self, Api, Leases, Mount, Vault, kv};
 use crate::client::Method;
 use crate::contract::{
-    Capabilities, Clients, Document, FailureKind, Find, NameFilter, PropertyRoot, ProviderContext,
-    ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretWriter,
-    SecretsClient, Selectors, StoreBackend, Support, Validation, config,
+    Capabilities, Clients, Document, Evidence, FailureKind, Find, NameFilter, Operation, PropertyRoot,
+    ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, Scope, SecretMap,
+    SecretWriter, SecretsClient, Selectors, StoreBackend, Support, Tested, Validation, Witness, config,
 };
 use crate::pattern::NamePattern;
 
@@ -34,6 +34,9 @@ impl StoreBackend for OpenBao {
         tags: Support::Rejected,
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested { witness: Witness::RealServer, details: "real OpenBao." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -12,7 +12,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Clients, Evidence, Operation, OwnIdentity, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Support, Tested, Witness, config, lacks,
 };
 
 /// The provider label of call metrics.
@@ -26,6 +27,13 @@ impl StoreBackend for Oracle {
     const KEY: &'static str = "oracle";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] = &[Selectors { metadata: Support::Rejected, ..Selectors::ALL }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::LIKE_DENIAL;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock that verifies signatures, shared with ESO 0.16.2 for user and instance principals \
+                  (workload identity had only the mock).",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -47,6 +55,16 @@ impl StoreBackend for Oracle {
                 .map_err(|error| error.context("invalid ServiceAccountRef"))?;
         }
         Ok(Vec::new())
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        let field = match spec["principalType"].as_str() {
+            Some("Workload") => lacks(spec, &["serviceAccountRef"])
+                .then_some("principalType: Workload without serviceAccountRef"),
+            Some("InstancePrincipal") => Some("principalType: InstancePrincipal"),
+            _ => spec["auth"].is_null().then_some("a spec without auth"),
+        };
+        Some(OwnIdentity::new(field?).for_vendor())
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

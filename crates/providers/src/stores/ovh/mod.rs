@@ -8,7 +8,8 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use crate::contract::{
-    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, Selectors, StoreBackend,
+    Support, Tested, Witness, config,
 };
 use crate::credentials::identifiers::is_uuid;
 
@@ -21,6 +22,13 @@ impl StoreBackend for Ovh {
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { metadata: Support::Rejected, tags: Support::Rejected, ..Selectors::ALL }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with okms-sdk-go 0.5.1 for token authentication (client certificates had only \
+                  the mock and a local TLS server).",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {

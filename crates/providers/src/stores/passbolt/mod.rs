@@ -10,8 +10,8 @@ use coffer_http::Tls;
 pub use spec::Spec;
 
 use crate::contract::{
-    Capabilities, Clients, Diagnosis, PropertySupport, ProviderContext, Rejection, Result, Scope, Selectors,
-    StoreBackend, Support, config,
+    Capabilities, Clients, Diagnosis, Evidence, Operation, PropertySupport, ProviderContext, Rejection,
+    Result, Scope, Selectors, StoreBackend, Support, Tested, Witness, config,
 };
 
 /// The `passbolt` provider.
@@ -27,6 +27,13 @@ impl StoreBackend for Passbolt {
         path: Support::Applied,
         ..Selectors::KEY_ONLY
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find];
+    const ABSENCE: Evidence = Evidence::LIKE_DENIAL;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock whose keys and login challenge were made with GnuPG 2.2, shared with ESO 0.16.2 except \
+                  for v5 metadata.",
+    };
     type Spec = Spec;
 
     fn validate(Spec { auth, host, .. }: &Spec, _: &Scope) -> Result<Vec<String>> {

@@ -9,11 +9,10 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::{Spec, base, credentials};
-use crate::absence::absent_if;
 use crate::client::{HttpClient, Request, Response};
 use crate::contract::{
     Document, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Validation, absent_if, config,
 };
 use crate::credentials::TokenCache;
 use crate::stores::cloud::{list, malformed, string};

@@ -10,7 +10,8 @@ pub use spec::Spec;
 
 use super::support::require_or_ignore_namespace;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Tested, Witness, config,
 };
 use crate::credentials::oauth::is_host_label;
 use crate::references::SecretKeySelector;
@@ -24,6 +25,9 @@ impl StoreBackend for PasswordDepot {
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::Listing;
+    const TESTED: Tested = Tested { witness: Witness::Mock, details: "a mock, shared with ESO 0.16.2." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -9,7 +9,10 @@ pub use spec::Spec;
 
 use super::cloud::or;
 use super::support::ignore_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, StoreBackend, Tested,
+    Witness, config,
+};
 use crate::references::SecretKeySelector;
 
 /// The `previder` provider.
@@ -19,6 +22,12 @@ pub struct Previder;
 impl StoreBackend for Previder {
     const KEY: &'static str = "previder";
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::LIKE_PROXY;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 except for store validation.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

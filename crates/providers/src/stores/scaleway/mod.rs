@@ -10,7 +10,8 @@ pub use spec::Spec;
 use super::cloud::or;
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, ProviderContext, Result, Scope, Selectors, StoreBackend, Support, config,
+    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, Selectors, StoreBackend,
+    Support, Tested, Witness, config,
 };
 use crate::credentials::identifiers::is_uuid;
 use crate::credentials::oauth::is_host_label;
@@ -29,6 +30,9 @@ impl StoreBackend for Scaleway {
         tags: Support::Limited("their keys are the tags"),
         ..Selectors::ALL
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested { witness: Witness::Mock, details: "a mock, shared with ESO 0.16.2." };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

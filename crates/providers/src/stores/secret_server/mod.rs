@@ -11,7 +11,8 @@ pub use spec::Spec;
 
 use super::support::require_namespace;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, config,
+    Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
+    StoreBackend, Tested, Witness, config,
 };
 
 const NO_AUTH: &str = "either token, or both username and password, must be set";
@@ -28,6 +29,13 @@ impl StoreBackend for SecretServer {
         extract_property: PropertySupport::Applied,
         ..Selectors::KEY_ONLY
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Push];
+    const ABSENCE: Evidence = Evidence::LIKE_PROXY;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 for password and platform logins and reads by ID or name, and \
+                  with Delinea's Go SDK 3.0.2 for tokens, paths, pushes and deletions.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -19,8 +19,8 @@ pub use spec::{Auth, Spec};
 pub(crate) use token::Leases;
 
 use crate::contract::{
-    Address, Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, Selectors,
-    StoreBackend, Support, config,
+    Address, Capabilities, Clients, Evidence, Find, NameFilter, Operation, OwnIdentity, ProviderContext,
+    Result, Scope, Selectors, StoreBackend, Support, Tested, Witness, config, first, lacks,
 };
 use crate::references::SecretKeySelector;
 
@@ -45,6 +45,13 @@ impl StoreBackend for Vault {
             ..Selectors::ALL
         },
     ];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::RealServer,
+        details: "real OpenBao in CI, and real Vault with `cargo xtask conformance vault` (`ldap` with OpenLDAP, \
+                  `iam` with moto). The `gcp` login and Enterprise consistency headers have request checks only.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -82,6 +89,24 @@ impl StoreBackend for Vault {
 
     fn selectors(spec: &Spec) -> Selectors {
         Self::SELECTORS[usize::from(!Mount::of(spec).versioned)]
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        let methods =
+            ["tokenSecretRef", "appRole", "kubernetes", "ldap", "userPass", "jwt", "cert", "iam", "gcp"];
+        let method = first(&spec["auth"], &methods)?;
+        let login = &spec["auth"][method];
+        let field = match method {
+            _ if !lacks(login, &["secretRef"]) => return None,
+            "kubernetes" if lacks(login, &["serviceAccountRef"]) => {
+                "auth.kubernetes without serviceAccountRef"
+            }
+            "iam" if lacks(login, &["jwt"]) => "auth.iam without jwt or secretRef",
+            "gcp" if lacks(login, &["workloadIdentity"]) => "auth.gcp without workloadIdentity or secretRef",
+            "gcp" => return crate::credentials::gcp::own_identity(spec, login),
+            _ => return None,
+        };
+        Some(OwnIdentity::new(field))
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -9,8 +9,8 @@ pub use spec::Spec;
 
 use super::cloud::check_namespaces;
 use crate::contract::{
-    Capabilities, Clients, PropertySupport, ProviderContext, Result, Scope, Selectors, StoreBackend, Support,
-    config,
+    Capabilities, Clients, Evidence, Operation, OwnIdentity, PropertySupport, ProviderContext, Result, Scope,
+    Selectors, StoreBackend, Support, Tested, Witness, config, lacks,
 };
 use crate::credentials::oauth::is_host_label;
 
@@ -27,6 +27,13 @@ impl StoreBackend for Volcengine {
         extract_property: PropertySupport::Applied,
         ..Selectors::KEY_ONLY
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::UNSPECIFIC;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock that verifies signatures, shared with volcenginesdk-kms 5.0.54 for access keys and \
+                  OIDC.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -44,6 +51,11 @@ impl StoreBackend for Volcengine {
             check_namespaces(scope, &references)?;
         }
         Ok(Vec::new())
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        lacks(&spec["auth"], &["secretRef"])
+            .then(|| OwnIdentity::new("a spec without auth.secretRef").for_vendor())
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

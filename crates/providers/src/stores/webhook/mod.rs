@@ -12,8 +12,8 @@ pub use spec::Spec;
 
 use crate::client::MAX_TIMEOUT;
 use crate::contract::{
-    Capabilities, Clients, Diagnosis, PropertySupport, ProviderContext, Rejection, Result, Scope, Selectors,
-    StoreBackend, Support,
+    Capabilities, Clients, Diagnosis, Evidence, Operation, PropertySupport, ProviderContext, Rejection,
+    Result, Scope, Selectors, StoreBackend, Support, Tested, Witness,
 };
 
 /// The `webhook` provider.
@@ -29,6 +29,12 @@ impl StoreBackend for Webhook {
         extract_property: PropertySupport::Applied,
         ..Selectors::KEY_ONLY
     }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Push];
+    const ABSENCE: Evidence = Evidence::LIKE_PROXY;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock that verifies NTLMv2 in place of a Windows server, shared with ESO 0.16.2.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {

@@ -9,7 +9,7 @@ use crate::credentials::Trust;
 use crate::references::SecretKeySelector;
 
 /// Reads and writes secrets through templated HTTP requests.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 pub struct Spec {
     #[serde(flatten)]
     pub(super) request: RequestSpec,
@@ -21,7 +21,7 @@ pub struct Spec {
     pub(super) secrets: Vec<TemplateSecret<SecretKeySelector>>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 pub(crate) struct RequestSpec {
     /// Template of the URL.
     pub(super) url: String,
@@ -62,7 +62,7 @@ impl RequestSpec {
     }
 }
 
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Selection {
     /// A JSONPath into the response. Without it, the whole body is used.
@@ -70,7 +70,7 @@ pub(crate) struct Selection {
     pub(crate) json_path: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TemplateSecret<R> {
     /// The Secret's name in templates, as in `{{ .NAME.KEY }}`.
@@ -79,14 +79,14 @@ pub(crate) struct TemplateSecret<R> {
     pub(crate) secret_ref: R,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
 pub(super) struct Auth {
     /// NTLMv2. Both Secrets need the label `external-secrets.io/type: webhook`.
     pub(super) ntlm: Option<NtlmSpec>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct NtlmSpec {
     /// The user, as `name`, `DOMAIN\name` or `name@domain`.

@@ -6,10 +6,9 @@ use prost::Message;
 
 use super::key::AuthorizedKey;
 use super::{Spec, api_address};
-use crate::absence::absent_if;
 use crate::client::grpc::{Address, GrpcClient};
 use crate::client::{PAGE_LIMIT, Request};
-use crate::contract::{ProviderContext, ProviderError, RemoteKey, Result};
+use crate::contract::{ProviderContext, ProviderError, RemoteKey, Result, absent_if};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, grant, lifetime_until, metadata_client};
 use crate::stores::cloud::malformed;

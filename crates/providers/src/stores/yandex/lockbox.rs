@@ -10,8 +10,9 @@ use prost::Message;
 use super::Spec;
 use super::api::{Api, by_id};
 use crate::contract::{
-    Capabilities, Clients, Document, PropertySupport, ProviderContext, RemoteKey, RemoteRef, Result, Scope,
-    SecretMap, SecretsClient, Selectors, StoreBackend, Support, Validation, config,
+    Capabilities, Clients, Document, Evidence, Operation, OwnIdentity, PropertySupport, ProviderContext,
+    RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretsClient, Selectors, StoreBackend, Support, Tested,
+    Validation, Witness, config,
 };
 use crate::go_json;
 use crate::stores::cloud::malformed;
@@ -28,10 +29,20 @@ impl StoreBackend for Lockbox {
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { version: Support::Applied, property: PropertySupport::Applied, ..Selectors::KEY_ONLY }];
+    const OPERATIONS: &'static [Operation] = &[Operation::Read];
+    const ABSENCE: Evidence = Evidence::OwnError;
+    const TESTED: Tested = Tested {
+        witness: Witness::Mock,
+        details: "a mock, shared with ESO 0.16.2 except for `byName` and the instance's service account.",
+    };
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {
         super::validate(spec)
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        super::own_identity(spec)
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

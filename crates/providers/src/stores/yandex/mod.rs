@@ -17,7 +17,7 @@ pub use spec::Spec;
 
 use super::cloud::or;
 use crate::client::grpc::Address;
-use crate::contract::{Result, config};
+use crate::contract::{OwnIdentity, Result, config, lacks};
 
 fn validate(spec: &Spec) -> Result<Vec<String>> {
     api_address(spec)?;
@@ -35,4 +35,9 @@ fn validate(spec: &Spec) -> Result<Vec<String>> {
 fn api_address(spec: &Spec) -> Result<Address> {
     Address::parse(or(&spec.api_endpoint, "api.cloud.yandex.net:443"))
         .map_err(|error| error.context("invalid apiEndpoint"))
+}
+
+fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+    lacks(&spec["auth"]["authorizedKeySecretRef"], &["name"])
+        .then(|| OwnIdentity::new("a spec without auth.authorizedKeySecretRef"))
 }

@@ -32,7 +32,7 @@ impl Run {
     /// Fails if another owner already rotates the account that the generator names. Each would take one of the
     /// account's two slots, and then neither could rotate.
     pub(super) async fn require_own_account(&self, resolved: &Resolved) -> Result<(), Error> {
-        let Some(account) = resolved.generator().account(resolved.spec()) else { return Ok(()) };
+        let Some(account) = resolved.properties().account else { return Ok(()) };
 
         let mut rival = None;
         for object in self.list(GENERATOR_STATES.path(&self.owner.namespace, "", "")).await? {
@@ -60,12 +60,8 @@ impl Run {
         key: &str,
         context: &ProviderContext,
     ) -> Result<(), Error> {
-        let valid = resolved
-            .generator()
-            .survey(resolved.spec(), &Json::Null, false, context)
-            .await?
-            .map(|it| it.others)
-            .unwrap_or_default();
+        let valid =
+            resolved.survey(&Json::Null, false, context).await?.map(|it| it.others).unwrap_or_default();
         // A revocation has freed a slot since the rejection.
         if valid.len() < 2 {
             return Ok(());
@@ -118,7 +114,7 @@ impl Run {
             let is_same_server = issuer.is_some_and(|it| it.relation(resolved) == Relation::SameServer);
             state.owner_key == owner_key && is_kept && is_same_server
         });
-        let capacity = resolved.generator().capacity().unwrap_or(usize::MAX);
+        let capacity = resolved.properties().capacity.unwrap_or(usize::MAX);
         if objects.len() < capacity {
             return Ok(());
         }

@@ -258,7 +258,7 @@ impl Run {
 
         Box::pin(self.require_own_account(resolved)).await.map_err(|error| error.to_string())?;
         let _issuing = self.issuing.clone().lock_owned().await;
-        let generated = if resolved.generator().prepares(resolved.spec()) {
+        let generated = if resolved.prepares() {
             Box::pin(self.generate_prepared(resolved, key)).await
         } else {
             self.generate_directly(resolved, key).await
@@ -450,10 +450,10 @@ impl Run {
         let at = self.shared.clock.now();
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         let context = resolved.context(&context);
-        let mut result = resolved.generator().issue(resolved.spec(), &context).await;
+        let mut result = resolved.issue(&context).await;
         if result.as_ref().is_err_and(|error| error.is(Cause::ServerFull)) {
             Box::pin(self.free_slot_on_server(resolved, key, &context)).await?;
-            result = resolved.generator().issue(resolved.spec(), &context).await;
+            result = resolved.issue(&context).await;
         }
 
         match result {

@@ -29,9 +29,7 @@ impl Run {
         }
 
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
-        let Some(original) =
-            resolved.generator().original(resolved.spec(), &target.data, &resolved.context(&context)).await?
-        else {
+        let Some(original) = resolved.original(&target.data, &resolved.context(&context)).await? else {
             return Ok(());
         };
         let since = target.metadata.creation_timestamp.map_or(Timestamp::UNIX_EPOCH, |it| it.0);

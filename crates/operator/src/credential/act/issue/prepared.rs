@@ -102,7 +102,7 @@ impl Run {
         }
 
         // Make the values valid on the service.
-        let activated = resolved.generator().activate(resolved.spec(), &prepared, &context).await;
+        let activated = resolved.activate(&prepared, &context).await;
         // If the name is taken, these values do not work. Nobody can need them, and the next attempt prepares others.
         if activated.as_ref().is_err_and(|error| error.is(Cause::NameTaken))
             && let Some(useless) = self.undelivered.issued.remove(key)
@@ -126,7 +126,7 @@ impl Run {
 
     /// Fails if the destination is the generator's own login, and a deletion of its ExternalSecret would take it along.
     fn require_lasting_target(&self, resolved: &Resolved) -> Result<(), Error> {
-        let administrator = resolved.generator().administrator_secret(resolved.spec());
+        let administrator = resolved.properties().administrator_secret;
         if administrator.is_none_or(|it| self.destination.secret() != Some(&it.name)) {
             return Ok(());
         }
@@ -165,10 +165,9 @@ impl Run {
         let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
             (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
         });
-        let generator = resolved.generator();
-        let spec = resolved.spec();
-        let has_logins = generator.capacity().is_some() && generator.account(spec).is_none();
-        (has_logins || generator.changes_in_place(spec))
+        let properties = resolved.properties();
+        let has_logins = properties.capacity.is_some() && properties.account.is_none();
+        (has_logins || properties.changes_in_place)
             && own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record))
     }
 
@@ -268,11 +267,11 @@ impl Run {
         let mut claim = Claim::new(owner, target);
         claim.is_emergency = self.replaces_leaked_credential(resolved);
 
-        let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
+        let released = match resolved.prepare(&claim, context).await? {
             Prepared::Ready(prepared) => return Ok(prepared),
             Prepared::Full(valid) => self.free_slot(key, &valid).await?,
         };
-        match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
+        match resolved.prepare(&claim, context).await? {
             Prepared::Ready(prepared) => Ok(prepared),
             _ => Err(Error::Held(released)),
         }

@@ -12,6 +12,7 @@
 mod hosts;
 mod setting;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::hash;
@@ -53,7 +54,7 @@ impl<'a> LoginContext<'a> {
 
     /// Fails if the namespace is isolated and may not check `target`. For another namespace, this only notes that
     /// isolation would forbid the check.
-    async fn admit(&self, target: &Target) -> Result<(), ProviderError> {
+    async fn admit(&self, target: &dyn Target) -> Result<(), ProviderError> {
         let namespace = &self.object.key.namespace;
         let is_isolated = self.view.is_isolated(namespace);
         match hosts::objection(self.view, namespace, &target.host(), is_isolated).await {
@@ -166,8 +167,8 @@ impl Setting {
         &self,
         login: &Login,
         context: &LoginContext<'_>,
-    ) -> Result<Target, ProviderError> {
-        context.admit(&login.target).await?;
+    ) -> Result<Arc<dyn Target>, ProviderError> {
+        context.admit(&*login.target).await?;
         let context = &context.provider;
         let pem = match &self.authority {
             None => return Ok(login.target.clone()),
@@ -181,7 +182,7 @@ impl Setting {
                 data.get(AUTHORITY_KEY).ok_or_else(missing)?.expose().to_vec()
             }
         };
-        Ok(login.target.clone().with_authority(pem))
+        Ok(login.target.with_authority(pem))
     }
 }
 

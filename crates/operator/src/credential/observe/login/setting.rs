@@ -1,10 +1,11 @@
 //! The annotation `coffer.dev/check-login`: where to log in, and with which keys. Pure.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coffer_model::annotations::login::CHECK;
 use coffer_model::secret::SecretMap;
-use coffer_providers::login::{Authentication, Credential, Target};
+use coffer_providers::login::{self, Authentication, Credential, Target};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_types::SecretBytes;
 
@@ -38,7 +39,7 @@ pub(crate) enum Authority {
 /// The server and the credential that the values of a Secret amount to.
 #[derive(Clone)]
 pub(crate) struct Login {
-    pub(crate) target: Target,
+    pub(crate) target: Arc<dyn Target>,
     pub(crate) credential: Credential,
 }
 
@@ -80,7 +81,7 @@ impl Setting {
         }
 
         let server = match (url, options.remove("url-key")) {
-            (Some(url), None) => match Target::parse(url).map_err(|error| error.to_string())? {
+            (Some(url), None) => match login::parse(url).map_err(|error| error.to_string())? {
                 (_, None) => Server::Url(url.to_owned()),
                 (_, Some(_)) => return Err("its URL must not have a user or password".to_owned()),
             },
@@ -117,18 +118,18 @@ impl Setting {
         else {
             return Ok(());
         };
-        Target::parse(&format!("{scheme}://host"))
+        login::parse(&format!("{scheme}://host"))
             .map(drop)
             .map_err(|why| format!("the annotation {CHECK} cannot use the key {key}: {why}"))
     }
 
     /// The server to log in to, and the credential that its URL contains, if any.
-    pub(crate) fn server(&self, values: &SecretMap) -> Result<(Target, Option<Credential>), String> {
+    pub(crate) fn server(&self, values: &SecretMap) -> Result<login::Parsed, String> {
         let url = match &self.server {
             Server::Url(url) => url.as_str(),
             Server::Key(key) => text(values, key)?,
         };
-        Target::parse(url).map_err(|error| error.to_string())
+        login::parse(url).map_err(|error| error.to_string())
     }
 
     /// The login in `values`. A credential in the URL takes precedence over the keys that the annotation names.

@@ -15,10 +15,9 @@ use pkcs8::der::Decode as _;
 use serde_json::{Value as Json, json};
 
 use super::names::Names;
-use crate::absence::absent_if;
 use crate::contract::{
     Document, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Validation, absent_if, config,
 };
 use crate::credentials::aws::Api;
 use crate::credentials::encrypted_key;

@@ -9,11 +9,10 @@ use serde_json::{Value as Json, json};
 
 use super::names::Names;
 use super::{extract, listed, tags};
-use crate::absence::absent_if;
 use crate::budget;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation,
+    Validation, absent_if,
 };
 use crate::credentials::aws::{Api, Failure};
 use crate::pattern::NamePattern;

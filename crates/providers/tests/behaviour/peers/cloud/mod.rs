@@ -16,7 +16,7 @@ use coffer_sim::mocks::{Mock, MockServer, SigningKey};
 use coffer_sim::peers::program;
 use serde_json::{Value as Json, json};
 
-use crate::world::{NAMESPACE, World, remote_ref, shown, strings, text};
+use crate::world::{NAMESPACE, WithSpec as _, World, remote_ref, shown, strings, text};
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

@@ -5,7 +5,7 @@ use coffer_sim::mocks::Response;
 use serde_json::{Value as Json, json};
 
 use super::Server;
-use crate::world::{World, shown};
+use crate::world::{WithSpec as _, World, shown};
 
 async fn generate(world: &World, provider: &Json, mut spec: Json) -> Result<Json, String> {
     spec["provider"] = provider.clone();

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use serde_json::{Value as Json, json};
 
 use super::Server;
-use crate::world::{World, read};
+use crate::world::{WithSpec as _, World, read};
 
 /// A store on a RabbitMQ engine at `mount`, whose `creds/worker` creates a user with a lease.
 async fn rabbit_store(world: &World, server: &Server, mount: &str, url: &str, role: Json) -> Clients {

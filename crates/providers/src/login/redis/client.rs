@@ -7,9 +7,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::sql::{TlsMode, addresses, failure};
-use super::{Credential, DEADLINE, RedisServer};
+use super::RedisServer;
 use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::login::sql::{TlsMode, addresses, failure};
+use crate::login::{Credential, DEADLINE};
 
 /// The most bytes that the server may send. The response to `AUTH` is one line.
 const RESPONSE_LIMIT: u64 = 512;

@@ -187,8 +187,16 @@ impl OperatorConfig {
 /// Starts work that ends when the token is cancelled.
 pub type LeaderTask = Arc<dyn Fn(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
 
+/// Who uses a [`View`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Operator,
+    /// A command, which changes nothing in a store.
+    Command,
+}
+
 /// Builds the [`View`] for a configuration, with empty caches. `calls` counts the calls to stores.
-pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>) -> View {
+pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>, role: Role) -> View {
     // Configure the resolver, which reads values from stores and renders templates.
     let mut resolver = coffer_resolver::Config::new(api.clone(), config.clock.clone(), config.random.clone());
     resolver.providers.clone_from(&config.providers);
@@ -199,6 +207,7 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>) -> 
     resolver.controller_class = Some(config.controller_class.clone());
     resolver.requires_ready_stores = config.enable_flood_gate;
     resolver.pod_token = true;
+    resolver.is_read_only = role == Role::Command;
     resolver.trusted_namespaces = config.trusted_namespaces.clone();
     let field_holds = Arc::new(FieldHolds::new(api.clone(), config.clock.clone()));
     resolver.store_guard = Some(field_holds.clone());

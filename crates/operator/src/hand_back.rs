@@ -95,7 +95,7 @@ pub struct Report {
 /// If those objects cannot be listed.
 pub fn run(config: OperatorConfig, dry_run: bool) -> BoxFuture<'static, Result<Report, ApiError>> {
     let api = Api::new(config.client.clone());
-    let view = config::view(&config, api, Arc::new(Metrics::new(&config.metrics)));
+    let view = config::view(&config, api, Arc::new(Metrics::new(&config.metrics)), config::Role::Command);
     async move {
         // Fill the caches, and remove the finalizers of saved credentials, which ESO never would.
         let caches = &view.caches;

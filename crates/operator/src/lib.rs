@@ -93,7 +93,7 @@ async fn operate(config: OperatorConfig, stop: CancellationToken) -> Ended {
     // Build the state that all controllers share.
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let health = config.health.clone().unwrap_or_default();
-    let mut view = config::view(&config, api, metrics.clone());
+    let mut view = config::view(&config, api, metrics.clone(), config::Role::Operator);
     view.unknown_fields.recorder = Some(recorder.clone());
     view.reliant_objects.recorder = config.warn_about_trust.then(|| recorder.clone());
     // The key signs GeneratorStates. An operator for one namespace could keep it only where its tenant reads it.

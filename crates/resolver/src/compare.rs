@@ -1,7 +1,7 @@
 //! Compares a Secret with what its ExternalSecret would produce now, whichever operator wrote it.
 //!
 //! The stores' credentials are read with the caller's permissions. No value or digest leaves this module, no
-//! object is written and no generator runs.
+//! object is written, no generator runs, and no read issues a credential.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use coffer_model::eso::{DecodeError, SpecError};
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{Cause, ProviderError, RemoteRef};
 use coffer_runtime::api::ApiError;
 use coffer_template::{Limit, Meter};
 
@@ -98,6 +98,12 @@ impl Error {
     /// The same kind of error, with `prefix` before its message.
     pub(crate) fn context(self, prefix: &str) -> Self {
         Self::caused_by(self.kind(), prefix, self)
+    }
+
+    /// Whether a provider's error with this `cause` is behind the failure.
+    pub fn is(&self, cause: Cause) -> bool {
+        let mut chain = std::iter::successors(std::error::Error::source(self), |it| it.source());
+        chain.any(|it| it.downcast_ref::<ProviderError>().is_some_and(|it| it.is(cause)))
     }
 
     /// Returns the category of the failure.

@@ -39,12 +39,15 @@ pub struct Config {
     pub pod_token: bool,
     /// The namespaces whose stores and generators may use the pod's token, and the cloud identity in `ambient`.
     pub trusted_namespaces: TrustedNamespaces,
+    /// Whether nothing may change in a store: no write is sent, and no read that could issue a credential.
+    pub is_read_only: bool,
     /// Runs before each login to a store, and whenever a writer is obtained.
     pub store_guard: Option<Arc<dyn StoreGuard>>,
 }
 
 impl Config {
-    /// Returns the defaults for a command, which reads any store, without ambient credentials or a pod's token.
+    /// Returns the defaults for a command, which reads any store and changes none, without ambient credentials or a
+    /// pod's token.
     pub fn new(api: Api, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self {
             api,
@@ -58,6 +61,7 @@ impl Config {
             requires_ready_stores: false,
             pod_token: false,
             trusted_namespaces: TrustedNamespaces::default(),
+            is_read_only: true,
             store_guard: None,
         }
     }

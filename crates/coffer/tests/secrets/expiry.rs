@@ -94,7 +94,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
     let first = until("the lease", || expiry("leased"));
     until("an early refresh", || expiry("leased").filter(|next| first < *next));
     let leased = coffer.ask(&["trace", "secret/leased"]).stdout;
-    assert!(leased.contains("each read issues a new credential"), "{leased}");
+    assert!(leased.contains("each read can issue a new credential"), "{leased}");
 
     // An expired token is a failure of its ExternalSecret and of a trace.
     until("the token to expire", || {

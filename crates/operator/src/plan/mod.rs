@@ -1,7 +1,8 @@
 //! A read-only rehearsal: what this operator would do to the target of each ExternalSecret, and in the
 //! stores of each PushSecret.
 //!
-//! It reads the cluster and the stores. It changes no object, runs no generator and reports no value.
+//! It reads the cluster and the stores. It changes no object, runs no generator and reports no value. A Secret whose
+//! read could issue a credential is unknown.
 //!
 //! A Secret that would get or lose its controller shows `/ownerReferences` as a change. An immutable Secret is
 //! unchanged, and the detail says if it keeps other values.
@@ -194,7 +195,7 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
     // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
     let validate_stores = std::mem::take(&mut config.enable_flood_gate);
     let api = Api::new(config.client.clone());
-    let view = config::view(&config, api, Arc::new(Metrics::new(&config.metrics)));
+    let view = config::view(&config, api, Arc::new(Metrics::new(&config.metrics)), config::Role::Command);
 
     async move {
         // Fill the caches. Before any store is contacted, ask for consent about the borrowers: the SecretStores that

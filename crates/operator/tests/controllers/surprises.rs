@@ -1,6 +1,8 @@
 //! Manifests that do something else than they seem to say get a warning or a true status.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
@@ -56,6 +58,14 @@ fn login() -> Json {
 fn kubernetes() -> Json {
     let auth = json!({"token": {"bearerToken": login()}});
     json!({"kubernetes": {"server": {"url": "https://cluster"}, "remoteNamespace": "ns", "auth": auth}})
+}
+
+fn vault(version: &str) -> Json {
+    json!({"vault": {"server": "https://vault", "path": "m", "version": version, "auth": {"tokenSecretRef": login()}}})
+}
+
+fn extracting(key: &str) -> Json {
+    with(external_secret("s", "30s", &[]), "dataFrom", json!([{"extract": {"key": key}}]))
 }
 
 /// Syncs an ExternalSecret that runs this search, and returns the keys of its Secret.
@@ -204,6 +214,40 @@ async fn planned(world: &World) -> String {
     config.providers = coffer_providers::all();
     let entry = rehearse(config).await.unwrap().items.remove(0);
     format!("{} [{}]: {}", entry.verdict, entry.keys.join(" "), entry.detail)
+}
+
+#[tokio::test]
+async fn a_plan_reads_no_path_that_could_issue_a_credential() {
+    for (engine, key, is_read) in [
+        (Some("kv"), "creds/app", true),
+        (Some("database"), "static-creds/app", true),
+        (Some("database"), "creds/app", false),
+        (Some("a-plugin"), "token", false),
+        (None, "creds/app", false),
+    ] {
+        let (mut world, reads) = (World::new(), Arc::new(AtomicUsize::new(0)));
+        let counted = reads.clone();
+        let respond = move |request: &Request| match request.uri().path() {
+            path if path.starts_with("/v1/m/") => {
+                counted.fetch_add(1, Relaxed);
+                (200, json!({"data": {"password": "made-up"}}))
+            }
+            _ => (200, json!({"data": {"path": "m/", "type": engine}})),
+        };
+        let operator = start(&mut world, vault("v1"), respond).await;
+        world.api.put(ES, "ns", "es", extracting(key));
+        world.settle().await;
+        operator.end().await;
+        assert_eq!(reads.swap(0, Relaxed), 1);
+
+        let planned = planned(&world).await;
+        assert_eq!(reads.load(Relaxed), usize::from(is_read), "{planned}");
+        assert_eq!(
+            planned.starts_with("unknown") && planned.contains("not read, because"),
+            !is_read,
+            "{planned}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -301,7 +301,7 @@ impl World {
     ) -> Result<Option<String>, ProviderError> {
         let store = Store::parse(&self.get(&STORES, store).await.unwrap(), false).unwrap();
         let config = Config::new(self.api.clone(), Arc::new(SystemClock::new()), SeededRandom::of_test());
-        let resolver = Resolver::new(config, Arc::new(Snapshot::default()));
+        let resolver = Resolver::new(Config { is_read_only: false, ..config }, Arc::new(Snapshot::default()));
         let connection = resolver.connections.connect(&store, &self.namespace, true).await?;
         let version = connection.client.current_version(key).await;
         resolver.connections.close().await;

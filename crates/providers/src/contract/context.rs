@@ -37,6 +37,7 @@ struct Inner {
     warnings: Option<WarningObserver>,
     authority: Authority,
     exchange: Option<Arc<Exchange>>,
+    is_read_only: bool,
 }
 
 /// Who wrote a store's or generator's spec, and what it may therefore use of the operator's own identity.
@@ -70,6 +71,7 @@ impl ProviderContext {
             warnings: None,
             authority: Authority::default(),
             exchange: None,
+            is_read_only: false,
         }))
     }
 
@@ -102,6 +104,24 @@ impl ProviderContext {
         match author.may_use_identity() {
             true => Ok(()),
             false => Err(author.refusal(field.unwrap_or("its login")).caused_by(Cause::NoIdentity)),
+        }
+    }
+
+    /// Returns the same context for a caller that only reports, so that no read may issue or change a credential.
+    #[must_use]
+    pub fn read_only(&self) -> Self {
+        Self(Arc::new(Inner { is_read_only: true, ..Inner::clone(&self.0) }))
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.0.is_read_only
+    }
+
+    /// Fails in a [read-only](Self::read_only) context. Call it before a read with a side effect, which `effect` states.
+    pub(crate) fn allow_effect(&self, effect: &str) -> Result<()> {
+        match self.0.is_read_only {
+            true => Err(config(format!("not read, because {effect}")).caused_by(Cause::WouldIssue)),
+            false => Ok(()),
         }
     }
 

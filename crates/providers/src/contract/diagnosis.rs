@@ -26,6 +26,8 @@ pub enum Cause {
     NoConnection,
     /// A revocation has reached its database, where a statement has failed.
     StatementFailed,
+    /// The caller may change nothing, and the read could issue or change a credential.
+    WouldIssue,
 }
 
 /// An HTTP response that made a provider fail while a store was being checked. It is interpreted to find out whether

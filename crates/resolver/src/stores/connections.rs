@@ -102,6 +102,7 @@ pub struct Connections {
     ambient: Ambient,
     trusted_namespaces: TrustedNamespaces,
     withholds_identity: AtomicBool,
+    is_read_only: bool,
     store_guard: Option<Arc<dyn StoreGuard>>,
     stores: Mutex<HashMap<StoreKey, StoreState>>,
     /// Replaced connections that are not closed yet, by login.
@@ -228,6 +229,7 @@ impl Connections {
             ambient: config.ambient.clone(),
             trusted_namespaces: config.trusted_namespaces.clone(),
             withholds_identity: AtomicBool::new(false),
+            is_read_only: config.is_read_only,
             store_guard: config.store_guard.clone(),
             clock: config.clock.clone(),
             random: config.random.clone(),
@@ -393,6 +395,7 @@ impl Connections {
                 reads: self.reads.clone(),
                 connection,
                 permission,
+                is_read_only: self.is_read_only,
             }),
         })
     }
@@ -429,7 +432,8 @@ impl Connections {
         };
         let author = if scope.cluster { Author::Administrator } else { self.author_in(&scope.namespace) };
         let context = ProviderContext::new(scope, base, self.ambient.clone());
-        (recording, context.with_pauses(pauses).with_author(author))
+        let context = context.with_pauses(pauses).with_author(author);
+        (recording, if self.is_read_only { context.read_only() } else { context })
     }
 
     fn with_state<T>(&self, key: &StoreKey, action: impl FnOnce(&mut StoreState) -> T) -> T {
@@ -546,6 +550,7 @@ struct InvalidatingWriter {
     /// The result of the [`StoreGuard`]. An error fails every step of a push or deletion, but not `identity`, which
     /// ExternalSecrets use.
     permission: Result<(), ProviderError>,
+    is_read_only: bool,
 }
 
 impl InvalidatingWriter {
@@ -554,6 +559,9 @@ impl InvalidatingWriter {
         write: impl Future<Output = Result<T, ProviderError>>,
     ) -> Result<T, ProviderError> {
         self.permission.clone()?;
+        if self.is_read_only {
+            return Err(ProviderError::config("this command writes to no store"));
+        }
         let _turn = turn_to_write(&self.connection.writing, self.connection.login.number).await;
         let result = write.await;
         self.reads.forget(self.connection.number);

@@ -12,6 +12,7 @@
 //! The verdict is *unknown* if:
 //!
 //! - the store is sealed, unsupported or silent for 20 s;
+//! - a read of the store could issue a credential;
 //! - the caller may not read the store, its credentials or the ExternalSecret;
 //! - no other key differs, and one depends on randomness or the time;
 //! - the template gets values from both a generator and a store;
@@ -30,7 +31,7 @@ use coffer_inventory::recent::Outcome;
 use coffer_inventory::secret::{Secret, Subject};
 use coffer_inventory::text;
 use coffer_inventory::verdict::Verdict;
-use coffer_model::annotations::credentials::{Credentials, STORES};
+use coffer_providers::contract::Cause;
 use coffer_resolver::Config;
 use coffer_resolver::compare::{self, Comparison};
 use coffer_resolver::fetch::VersionDates;
@@ -141,11 +142,9 @@ async fn query(
     secret: &Secret,
 ) -> Result<Comparison, String> {
     let config = resolver_config(client, options).ok_or("not requested")?;
-    let record = Credentials::of(&secret.metadata, &external.key.name);
-    if record.is_some_and(|it| it.entries.contains_key(STORES)) {
-        return Err("each read issues a new credential; use --skip-source".to_owned());
-    }
-    Ok(compare::run(config, external, (&secret.metadata, &secret.data)).await?)
+    compare::run(config, external, (&secret.metadata, &secret.data)).await.map_err(|error| {
+        if error.is(Cause::WouldIssue) { format!("{error}; use --skip-source") } else { error.to_string() }
+    })
 }
 
 /// Returns the configuration for reading stores as the operator does, or `None` if the options allow no such read.

@@ -18,7 +18,7 @@ pub(super) struct Api {
     http: HttpClient,
     pub(super) spec: Spec,
     pub(super) access_id: SecretBytes,
-    context: ProviderContext,
+    pub(super) context: ProviderContext,
     session: TokenCache<Session>,
     /// Held during a write, so that writes of two properties do not overwrite each other.
     pub(super) writing: tokio::sync::Mutex<()>,

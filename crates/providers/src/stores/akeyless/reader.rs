@@ -109,7 +109,10 @@ impl Api {
             "DYNAMIC_SECRET" if version != 0 => {
                 return Err(config("a dynamic secret has no versions; remove version"));
             }
-            "DYNAMIC_SECRET" => ("get-dynamic-secret-value", json!({"name": name})),
+            "DYNAMIC_SECRET" => {
+                self.context.allow_effect("each read of a dynamic secret issues a new credential")?;
+                ("get-dynamic-secret-value", json!({"name": name}))
+            }
             _ => return Err(config(format!("invalid item type: {kind}"))),
         };
 

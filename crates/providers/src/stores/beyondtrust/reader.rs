@@ -75,6 +75,7 @@ impl Api {
 
     /// Checks a password out, reads it and checks it in again.
     async fn password(&self, system: &str, account: &str) -> Result<SecretBytes> {
+        self.context.allow_effect("each read checks the password out and in, after which it may change")?;
         let request = self.request(Method::GET, "ManagedAccounts");
         let request = request.query("systemName", system).query("accountName", account);
         let account: Json = self.send("GetManagedAccount", request).await?.json()?;

@@ -99,6 +99,9 @@ impl Container {
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         let Reference { group, kind, name } = Reference::parse(&remote.key)?;
+        if kind == "iam_credentials" {
+            self.context.allow_effect("a read of IAM credentials can issue a new API key")?;
+        }
         let (call, path) = if is_uuid(name) {
             ("GetSecret", format!("secrets/{name}"))
         } else if group.is_empty() {

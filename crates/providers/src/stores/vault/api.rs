@@ -155,13 +155,19 @@ impl Api {
 
     /// Whether the server shows `path` to be in a KV v1 mount. A policy or a proxy may hide that for good.
     pub(super) async fn is_kv_v1(&self, path: &str) -> Result<bool> {
+        let mount = self.mount_of(path).await?;
+        Ok(mount["type"] == "kv" && mount["options"]["version"] != "2")
+    }
+
+    /// The server's description of the mount that `path` is in, or null if it gives none.
+    pub(super) async fn mount_of(&self, path: &str) -> Result<serde_json::Value> {
         let request = self.request(Method::GET, &format!("sys/internal/ui/mounts/{path}"))?;
         let response = self.authorized("ReadMount", request, self.leases).await?;
         if response.status == 429 || 500 <= response.status {
             return Err(error(&response));
         }
         let mount: serde_json::Value = response.json().unwrap_or_default();
-        Ok(mount["data"]["type"] == "kv" && mount["data"]["options"]["version"] != "2")
+        Ok(mount["data"].clone())
     }
 
     /// Returns the response body, which is empty for status 204.

@@ -5,6 +5,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use serde_json::json;
 
+use super::issuing::Engines;
 use super::paths::Mount;
 use super::{Api, kv, lease};
 use crate::budget::Listing;
@@ -28,6 +29,7 @@ pub(crate) struct Client {
     pub(crate) mount: Mount,
     /// Held while a push or deletion reads, changes and writes a secret, because KV v1 has no check-and-set.
     pub(super) writing: tokio::sync::Mutex<()>,
+    engines: Engines,
 }
 
 #[async_trait]
@@ -124,7 +126,7 @@ impl SecretsClient for Client {
 
 impl Client {
     pub(crate) fn new(api: Api, mount: Mount) -> Self {
-        Self { api, mount, writing: tokio::sync::Mutex::default() }
+        Self { api, mount, writing: tokio::sync::Mutex::default(), engines: Engines::default() }
     }
 
     /// The entries of one folder. Subfolders end with a slash.
@@ -135,6 +137,9 @@ impl Client {
     }
 
     pub(super) async fn read(&self, path: &str, version: &str) -> Result<Option<SecretBytes>> {
+        if !self.mount.versioned {
+            Box::pin(self.engines.admit(&self.api, path)).await?;
+        }
         let request = self.api.request(Method::GET, path)?;
         let request = if version.is_empty() { request } else { request.query("version", version) };
         self.api.read("ReadSecretData", request).await.map_err(|error| error.context(READ_FAILED))

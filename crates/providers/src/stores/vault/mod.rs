@@ -4,6 +4,7 @@ mod api;
 mod auth;
 mod client;
 mod history;
+mod issuing;
 pub(crate) mod kv;
 pub(crate) mod lease;
 mod paths;

@@ -1,7 +1,8 @@
 //! The receipts of a PushSecret, and their form in `status.syncedPushSecrets`. Pure.
 //!
 //! A receipt records a write to an address: its source (`input`), the store's `version` and `identity` of the secret,
-//! and the `generation` of a generated value. It has no value and no digest of one. Receipts are in
+//! and the `generation` of a generated value. It has no value, and no digest that a reader could test a guess against.
+//! Receipts are in
 //! `coffer.dev/receipts` in the `metadata` of each entry, so ESO's CRD works unchanged.
 //!
 //! For a day, `coffer.dev/left` keeps the receipts of values that were left in a store, so that trace can report those
@@ -25,7 +26,7 @@ pub(crate) const SIZE_LIMIT: usize = 768 * 1024;
 /// How long the receipt of a value that was left in its store is listed.
 const LEFT_SECONDS: u64 = 24 * 3600;
 
-/// What is known about one entry at one address. It contains no value and no digest of one.
+/// What is known about one entry at one address. It contains no value.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Receipt {
@@ -51,6 +52,9 @@ pub(crate) struct Receipt {
     /// The store's version after the write, or "" if it is unknown. `None` if none is needed, because each periodic
     /// push would revert an edit.
     pub(crate) version: Option<String>,
+    /// In a store without versions, the keyed fingerprint of the value after the write, or "" if the
+    /// store does not return that.
+    pub(crate) fingerprint: Option<String>,
     /// What distinguishes the remote secret from a recreated one of the same name, if the store has such an ID.
     pub(crate) identity: Option<String>,
     /// The version of the store object at the last push.
@@ -162,6 +166,7 @@ impl Receipt {
             generation: None,
             request: None,
             version: None,
+            fingerprint: None,
             identity: None,
             store_version: None,
             recognized: false,
@@ -202,7 +207,7 @@ impl Receipt {
         self.input.as_ref().is_some_and(|input| !input.secret.is_empty() && input.version.is_empty())
     }
 
-    /// Whether the value counts as unchanged without evidence, because each periodic push would revert an edit.
+    /// Whether this operator has written the value to a store whose versions cannot show a later edit.
     pub(crate) fn vouches(&self) -> bool {
         self.ownership.is_written() && self.version.is_none() && !self.is_restored()
     }

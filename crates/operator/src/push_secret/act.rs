@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::decide::{Decision, Step};
 use super::deletion::{Proof, Reason, Removal};
+use super::fingerprint;
 use super::observed::{Content, Marker, Target, Want, WayBack};
 use super::remote::Remote;
 use super::status::StatusWriter;
@@ -126,13 +127,17 @@ impl Actor<'_, '_> {
     /// version and identity: the address has the source's value, and the receipt has changed or the last push has
     /// failed.
     fn record_skip(&mut self, target: &Target, ownership: Ownership) -> bool {
-        let receipt = self.skipped(target, ownership);
+        let mut receipt = self.skipped(target, ownership);
         let is_new = target.prior.as_ref().is_none_or(|prior| {
             (prior.ownership, &prior.input, &prior.version) != (ownership, &receipt.input, &receipt.version)
         });
+        // An equal value of a changed source may be another than the one that was pushed.
+        let keeps_value = !is_new || !target.has(Content::Equal);
+        receipt.fingerprint =
+            target.prior.as_ref().filter(|_| keeps_value).and_then(|it| it.fingerprint.clone());
         let needs_confirmation = target.has(Content::Equal)
             && Ownership::Equal <= ownership
-            && (is_new || self.stores.object.has_failed());
+            && (is_new || self.stores.object.has_failed() || lacks_fingerprint(target, &receipt));
         self.status.ledger.put(receipt);
         needs_confirmation
     }
@@ -329,6 +334,10 @@ impl Actor<'_, '_> {
             receipt.version = (is_new && is_equal).then_some(version).or(receipt.version);
         }
 
+        if lacks_fingerprint(target, &receipt) {
+            receipt.fingerprint = Box::pin(self.fingerprint(&remote, target)).await;
+        }
+
         if receipt.restated.is_some() && self.stores.object.replaces() {
             let withdrawn =
                 remote.withdraw_settings(&entry.with_metadata(receipt.restated.clone()), entry).await;
@@ -336,6 +345,19 @@ impl Actor<'_, '_> {
         }
         self.status.ledger.put(receipt);
         result.map_err(|error| remote.write_failed(entry, error))
+    }
+
+    /// The fingerprint of the value that `target` has just got, as its store returns that. `None` if the read fails, or
+    /// somebody else may have written in between.
+    async fn fingerprint(&self, remote: &Remote, target: &Target) -> Option<String> {
+        let entry = &target.next.entry;
+        let Some(value) = remote.value(entry).await.ok()? else { return Some(String::new()) };
+        let is_pushed = target.secret.data.get(target.next.source_key()) == Some(&value)
+            || !remote.recognizes(target)
+            || remote.inspect(entry, &target.location, Some(&target.secret)).await.ok()?.content
+                == Content::Equal;
+        fingerprint::of(&self.status.all.shared, &self.stores.object.meta.uid, is_pushed.then_some(value)?)
+            .await
     }
 
     /// Deletes, leaves or hands over each pushed value that the spec no longer wants, as `decision` says. Returns
@@ -527,6 +549,10 @@ fn next_receipt(target: &Target, ownership: Ownership) -> Receipt {
         receipt.recognized = prior.recognized;
     }
     receipt
+}
+
+fn lacks_fingerprint(target: &Target, receipt: &Receipt) -> bool {
+    target.needs_fingerprint && receipt.vouches() && receipt.fingerprint.is_none()
 }
 
 /// The receipt that the status has to hold while the result of a write is unknown, or `None` if it needs no change.

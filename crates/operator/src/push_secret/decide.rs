@@ -167,11 +167,16 @@ fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored
         return Err(Refusal::Unmarked(address()));
     }
 
-    // The value is ours if the store shows it unchanged, or its receipt counts it as such without evidence. Ours is
-    // backed up only if the write `discards` something worth keeping. Another value needs a `way_back`, a means of
-    // backup, unless the PushSecret is entitled to it, had found it equal, or the marker shows that it was pushed.
-    let is_ours =
-        content == Content::Unchanged || content == Content::Different && prior.is_some_and(Receipt::vouches);
+    // The value is ours if it is shown to be unchanged. Without evidence, a value that we have written counts as ours
+    // only where no copy could be made of another. Ours is backed up only if the write `discards` something worth
+    // keeping. Another value needs a `way_back`, a means of backup, unless the PushSecret is entitled to it, had found
+    // it equal, or the marker shows that it was pushed.
+    let is_ours = match content {
+        Content::Unchanged => true,
+        Content::Different => prior.is_some_and(Receipt::vouches),
+        Content::Unproven => target.way_back == Some(WayBack::CopyIfOwn),
+        _ => false,
+    };
     match target.way_back {
         _ if content == Content::Unknown => {
             write_without_backup(if ownership_now == Skipped && object.adopts() {

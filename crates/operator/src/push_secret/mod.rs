@@ -36,6 +36,7 @@ mod act;
 pub(crate) mod controller;
 mod decide;
 mod deletion;
+mod fingerprint;
 mod follow;
 mod import;
 mod locks;

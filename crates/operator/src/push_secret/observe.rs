@@ -1,8 +1,7 @@
 //! Gathers what `decide` needs. It writes nothing, and runs no generator.
 //!
-//! In a store without versions, and in a property of a Kubernetes Secret, a periodic `Replace` notices someone else's
-//! edit only if the store returns values, the source and the template are unchanged, and the template uses no
-//! `templateFrom`, time or randomness.
+//! A store's versions show whether somebody has edited a pushed value. Without versions, and in a property of a
+//! Kubernetes Secret, the receipt's fingerprint does.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,8 +23,9 @@ use super::remote::Remote;
 use super::source::Source;
 use super::stores::Stores;
 use super::values::Values;
-use super::{accounts, users};
+use super::{accounts, fingerprint, users};
 use crate::context::caches::Stale;
+use crate::context::shared::Shared;
 use crate::push_record::entries::{self, EntryError, Write};
 use crate::push_record::error::{Error, Refusal};
 use crate::push_record::ledger::{Ownership, Receipt};
@@ -43,11 +43,25 @@ pub(super) struct Observer<'a> {
     /// show whether the store responds.
     locks: Option<&'a Locks>,
     guards: Vec<OwnedMutexGuard<()>>,
+    /// The running operator, which has the key of the fingerprints. `None` in the plan.
+    operator: Option<&'a Shared>,
 }
 
 impl<'a> Observer<'a> {
-    pub(super) fn new(stores: Stores<'a>, cache: &'a Informer<PushSecret>, locks: Option<&'a Locks>) -> Self {
-        Self { values: Values::none(stores.object.clone()), stores, cache, locks, guards: Vec::new() }
+    pub(super) fn new(
+        stores: Stores<'a>,
+        cache: &'a Informer<PushSecret>,
+        operator: Option<(&'a Shared, &'a Locks)>,
+    ) -> Self {
+        let (operator, locks) = operator.unzip();
+        Self {
+            values: Values::none(stores.object.clone()),
+            stores,
+            cache,
+            locks,
+            guards: Vec::new(),
+            operator,
+        }
     }
 
     /// Observes everything that a push depends on. Returns `None` if no store or generator of this operator's class
@@ -265,6 +279,7 @@ impl<'a> Observer<'a> {
             is_outdated: false,
             stored: Ok(UNREAD),
             way_back: remote.way_back(entry).await?,
+            needs_fingerprint: !needs_version && remote.shows_changes(),
             rival: None,
             feeds_source: false,
             is_exact: remote.has_exact_addresses(),
@@ -368,8 +383,25 @@ impl<'a> Observer<'a> {
             && (remote.shows_changes() || receipt.recognized);
         Ok(match remote.is_unchanged(receipt).await? {
             Some(true) => Content::Unchanged,
-            None if !would_be_equal => Content::Different,
+            None if !would_be_equal => Box::pin(self.compare_fingerprint(remote, receipt)).await?,
             _ => Content::Changed,
+        })
+    }
+
+    /// Classifies a remote value that neither the store's versions nor the source explain.
+    async fn compare_fingerprint(&self, remote: &Remote, receipt: &Receipt) -> Result<Content, Error> {
+        if !receipt.vouches() || !remote.shows_changes() {
+            return Ok(Content::Different);
+        }
+        let Some(value) = remote.value(&receipt.entry).await? else { return Ok(Content::Different) };
+        let Some((shared, recorded)) = self.operator.zip(receipt.fingerprint.as_ref()) else {
+            return Ok(Content::Unproven);
+        };
+        let present = fingerprint::of(shared, &self.stores.object.meta.uid, value).await;
+        Ok(match present.and_then(|it| fingerprint::compare(&it, recorded)) {
+            Some(true) => Content::Unchanged,
+            Some(false) => Content::Changed,
+            None => Content::Unproven,
         })
     }
 

@@ -53,6 +53,8 @@ pub(super) struct Target {
     pub(super) stored: Result<Stored, Error>,
     /// How a displaced value can be backed up, if it can.
     pub(super) way_back: Option<WayBack>,
+    /// Whether only a fingerprint can show later that the address still has the pushed value.
+    pub(super) needs_fingerprint: bool,
     /// Another PushSecret that has written to the address and is not being deleted.
     pub(super) rival: Option<OtherPushSecret>,
     /// Whether two writes to the address certainly replace each other. A webhook's body can tell them apart.
@@ -94,7 +96,7 @@ pub(super) enum Content {
     Valueless,
     /// The address has the value that the source gives now.
     Equal,
-    /// The address still has the value of the receipt, according to the store's versions.
+    /// The address still has the value of the receipt, according to the store's versions or the receipt's fingerprint.
     Unchanged,
     /// Someone else has written since the receipt.
     Changed,
@@ -102,6 +104,8 @@ pub(super) enum Content {
     Recreated,
     /// The address has a value that is not known to be the source's, and nothing shows who wrote it.
     Different,
+    /// The PushSecret has written to the address, but has no fingerprint that shows whether this value is still its own.
+    Unproven,
     /// The store cannot show whether a value exists, or was not queried.
     Unknown,
 }

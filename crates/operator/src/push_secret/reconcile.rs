@@ -59,7 +59,7 @@ impl<'a> Reconcile<'a> {
         let mut status = StatusWriter::new(all, cached);
         status.ledger = imported.ledger.clone();
         let stores = Stores::select(&all.shared, imported, stop);
-        Self { observer: Observer::new(stores, &all.cache, Some(&all.locks)), status, run }
+        Self { observer: Observer::new(stores, &all.cache, Some((&all.shared, &all.locks))), status, run }
     }
 
     pub(super) fn object(&self) -> Arc<PushSecret> {

@@ -162,6 +162,9 @@ fn step_effect(target: &Target, step: &Step) -> Effect {
         Step::Write { keep: Some(WayBack::Version), .. } => {
             (Action::Overwrite, "the store keeps the present value as a version")
         }
+        Step::Write { keep: Some(WayBack::Copy), .. } if target.has(Content::Unproven) => {
+            (Action::Overwrite, "after copying the value to a Secret, if somebody has edited it")
+        }
         Step::Write { keep: Some(WayBack::Copy), .. } => {
             (Action::Overwrite, "after copying the present value to a Secret")
         }

@@ -87,6 +87,51 @@ async fn an_edit_in_the_store_is_reverted_and_kept() {
 }
 
 #[tokio::test]
+async fn an_edit_in_the_store_is_kept_although_the_source_has_changed_too() {
+    for store in stores() {
+        let test = pushed(&store, &push_secret(&[source_key("a").to("k")])).await;
+        test.backends.set("main/k", "", "by hand");
+        test.source("next");
+        test.world.pass(seconds(60)).await;
+        expect(&test, "main/k=next");
+        assert_eq!(test.way_back("p"), "by hand");
+    }
+}
+
+#[tokio::test]
+async fn an_edit_in_the_store_outlasts_the_deletion_of_a_push_whose_source_is_gone() {
+    for (store, is_edited) in stores().iter().flat_map(|it| [(it, false), (it, true)]) {
+        let test = pushed(store, &push_secret(&[source_key("a").to("k")])).await;
+        if is_edited {
+            test.backends.set("main/k", "", "by hand");
+        }
+        let source = test.get("p")["spec"]["selector"]["secret"]["name"].clone();
+        test.world.api.delete_object(SECRETS, "ns", source.as_str().unwrap());
+        test.world.settle().await;
+        assert_eq!(test.finalize("p").await, if is_edited { "main/k=by hand" } else { "" });
+    }
+}
+
+#[tokio::test]
+async fn a_value_without_a_usable_fingerprint_is_copied_once() {
+    for fingerprint in [Json::Null, json!("of-another-signing-key")] {
+        let test = pushed(&json!({}), &push_secret(&[source_key("a").to("k")])).await;
+        test.world.api.edit(PUSHES, "ns", "p", |object| {
+            let entry = &mut object["status"]["syncedPushSecrets"]["SecretStore/s"]["k"];
+            let recorded = &mut entry["metadata"]["coffer.dev/receipts"][0]["fingerprint"];
+            assert!(std::mem::replace(recorded, fingerprint).is_string());
+        });
+        test.world.settle().await;
+        for value in ["second", "third"] {
+            test.source(value);
+            test.world.pass(seconds(60)).await;
+            expect(&test, &format!("main/k={value}"));
+            assert_eq!(test.way_back("p"), "1");
+        }
+    }
+}
+
+#[tokio::test]
 async fn its_own_value_is_kept_only_if_it_is_emptied() {
     for store in stores() {
         let test =

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use serde_json::Value as Json;
 
 use super::indexes::Indexes;
+use super::outage::Outages;
 use super::status;
 use super::target::Own;
 use crate::context::shared::{FIELD_MANAGER, Shared};
@@ -49,6 +50,7 @@ pub(crate) struct Controller {
     pub(super) searches: Searches,
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
+    pub(super) outages: Outages,
 }
 
 /// What this process caches about one ExternalSecret. It saves reads and writes, and is lost at a restart.
@@ -145,6 +147,7 @@ impl Controller {
             queue,
             memory: Mutex::default(),
             indexes: Mutex::default(),
+            outages: Outages::default(),
         })
     }
 

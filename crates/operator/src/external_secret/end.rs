@@ -30,6 +30,8 @@ pub(crate) struct End {
     pub(super) since: Option<Timestamp>,
     /// Whether the refresh has failed, and the server also rejects what the target still has.
     pub(super) is_rejected: bool,
+    /// Whether the refresh has failed because its store is down for all objects.
+    pub(super) is_outage: bool,
 }
 
 impl End {
@@ -74,6 +76,7 @@ impl From<Ending> for End {
             delivery,
             since: None,
             is_rejected: false,
+            is_outage: false,
         }
     }
 }
@@ -91,7 +94,8 @@ pub(super) fn fetch_failed(spec: &Spec, error: &FetchError) -> End {
     } else {
         error.explain(spec)
     };
-    failed(Ending::FetchFailed, error.to_string()).with_message(appended_cause(&cause))
+    let end = failed(Ending::FetchFailed, error.to_string()).with_message(appended_cause(&cause));
+    End { is_outage: error.is_outage(), ..end }
 }
 
 /// The part of the Ready message that names the optional entries which a sync has skipped, or "".

@@ -60,6 +60,7 @@ impl Controller {
             self.shared.metrics.forget(&key.name, &key.namespace);
             self.shared.probes.forget(EXTERNAL_SECRETS.kind, key);
             self.memory.lock().remove(key);
+            self.outages.remove(key);
             self.searches.end(key);
             return Outcome::Done;
         };

@@ -76,7 +76,10 @@ impl Controller {
             if !ready && !matches!(end.ending, Ending::Delayed { .. }) {
                 let text = if end.detail.is_empty() { &message } else { &end.detail };
                 self.failed(object, text);
-                self.event(object, Severity::Warning, "UpdateFailed", text);
+                // One event for each object is enough for an outage.
+                if !end.is_outage || new.conditions != object.status.conditions {
+                    self.event(object, Severity::Warning, "UpdateFailed", text);
+                }
             } else if end.ending == Ending::ImmutableKept && new.conditions != object.status.conditions {
                 self.event(object, Severity::Warning, "ImmutableSecretKept", message);
             } else if reason == WAITING && !machine::has_reason(&object.status, WAITING) {
@@ -135,6 +138,11 @@ impl Controller {
             new.binding.clone_from(binding);
         }
 
+        if end.is_outage {
+            self.outages.add(object);
+        } else if conclusion.refreshed {
+            self.end_outage(object);
+        }
         let login_pause = self.remember_end(object, &end, conclusion);
 
         // If the attempt counts as a refresh, record its time and the version of the object that it has synced.

@@ -1,9 +1,8 @@
 //! Manifests that do something else than they seem to say get a warning or a true status.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use async_trait::async_trait;
 use coffer_http::{Answer, Network, Options, Transport, TransportError};
@@ -162,7 +161,7 @@ async fn a_key_that_a_filter_does_not_select_is_planned_and_copied_before_it_goe
     let flag = is_exact.clone();
     let respond = move |request: &Request| {
         let is_prod = request.uri().path().ends_with("db-prod");
-        let tags = json!({"env": if is_prod && flag.load(Ordering::Relaxed) { "prod" } else { "dev" }});
+        let tags = json!({"env": if is_prod && flag.load(Relaxed) { "prod" } else { "dev" }});
         let keys = ["cache-dev", "db-dev", "db-prod"];
         (
             200,
@@ -180,7 +179,7 @@ async fn a_key_that_a_filter_does_not_select_is_planned_and_copied_before_it_goe
     operator.end().await;
     let before = world.secret("es");
 
-    is_exact.store(true, Ordering::Relaxed);
+    is_exact.store(true, Relaxed);
     assert_eq!(
         planned(&world).await,
         "would change [db-prod]: the earlier db-prod would be kept in es.replaced"
@@ -247,6 +246,59 @@ async fn a_plan_reads_no_path_that_could_issue_a_credential() {
             !is_read,
             "{planned}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_is_down_gets_a_few_probes_and_its_objects_recover_together() {
+    const OBJECTS: usize = 60;
+    for (body, cause, limit) in [
+        (json!({"errors": ["Vault is sealed"]}), "it is sealed", OBJECTS),
+        // A gateway's status may be about one secret, so each is requested once.
+        (json!("no healthy upstream"), "it responds with status 503", 2 * OBJECTS),
+    ] {
+        let mut world = World::new();
+        let state = Arc::new((AtomicBool::new(false), AtomicUsize::new(0)));
+        let (served, (is_down, requests)) = (state.clone(), &*state);
+        let respond = move |_: &Request| {
+            served.1.fetch_add(1, Relaxed);
+            if served.0.load(Relaxed) {
+                (503, body.clone())
+            } else {
+                (200, json!({"data": {"data": {"k": "v"}}}))
+            }
+        };
+        world.options.concurrent = 32;
+        let operator = start(&mut world, vault("v2"), respond).await;
+        let names = Vec::from_iter((0..OBJECTS).map(|it| format!("es-{it}")));
+        for name in &names {
+            world.api.put(ES, "ns", name, extracting(name));
+        }
+        world.pass(seconds(40)).await;
+
+        is_down.store(true, Relaxed);
+        requests.store(0, Relaxed);
+        world.pass(seconds(120)).await;
+        assert!(requests.load(Relaxed) <= limit, "{} requests", requests.load(Relaxed));
+        let objects = || names.iter().map(|name| world.api.get(ES, "ns", name).unwrap());
+        for object in objects() {
+            assert!(
+                message(&object).ends_with(&format!("the server is unavailable: {cause}")),
+                "{}",
+                message(&object)
+            );
+        }
+        let counts = world.api.all("events").into_iter().filter(|it| it["reason"] == "UpdateFailed");
+        assert!(counts.map(|it| it["count"].as_u64().unwrap()).sum::<u64>() <= 2 * OBJECTS as u64);
+
+        // The first object whose back-off ends brings back all others.
+        is_down.store(false, Relaxed);
+        let ready = || objects().filter(|it| it["status"]["conditions"][0]["status"] == "True").count();
+        while ready() == 0 {
+            world.pass(seconds(1)).await;
+        }
+        assert_eq!(ready(), OBJECTS);
+        operator.end().await;
     }
 }
 

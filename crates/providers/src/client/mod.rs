@@ -8,12 +8,14 @@ mod advice;
     feature = "yandexlockbox"
 ))]
 pub(crate) mod grpc;
+mod outage;
 mod pause;
 mod rejections;
 mod request;
 mod response;
 mod retry;
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,6 +24,7 @@ pub use advice::{HANDSHAKE_ADVICE, ignored_variables};
 use coffer_http::{Answer, ErrorKind, Options, Tls, Transport, TransportError};
 use coffer_template::Limit;
 pub use http::Method;
+use outage::{Outage, Probe, Symptom};
 pub use pause::Pauses;
 pub(crate) use rejections::Rejections;
 pub use request::Request;
@@ -60,6 +63,7 @@ pub struct HttpClient {
     is_transient: fn(&Answer) -> bool,
     is_unexecuted: fn(&Answer) -> bool,
     is_throttled: fn(&Answer) -> bool,
+    explain_outage: fn(&Answer) -> Option<&'static str>,
 }
 
 impl HttpClient {
@@ -85,6 +89,7 @@ impl HttpClient {
             is_transient: |_| false,
             is_unexecuted: |_| false,
             is_throttled: |_| false,
+            explain_outage: |_| None,
         })
     }
 
@@ -107,6 +112,13 @@ impl HttpClient {
         Self { is_throttled, ..self }
     }
 
+    /// Sets the function that recognizes and describes a response which the server sends to every request, such as that
+    /// of a sealed Vault.
+    #[must_use]
+    pub(crate) fn down_when(self, explain_outage: fn(&Answer) -> Option<&'static str>) -> Self {
+        Self { explain_outage, ..self }
+    }
+
     /// Ends the error for a rejected server certificate with `advice`.
     #[must_use]
     pub(crate) fn with_certificate_advice(self, advice: Option<String>) -> Self {
@@ -121,7 +133,7 @@ impl HttpClient {
 
     /// Sends `request` and returns the last response, whatever its status. A request that may have been executed is
     /// retried only if it is idempotent. `call` labels the call metric. With all retries, this takes at most ten
-    /// minutes.
+    /// minutes. If the server is down, the result is the same error for all requests, of which only a few are sent.
     ///
     /// The request and its response count against the reconcile's limits on memory and traffic, its [`Budget`].
     pub async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
@@ -139,8 +151,16 @@ impl HttpClient {
         loop {
             let mut built = request.build()?;
             built.extensions_mut().insert(budget.start_request()?);
-            // If the server has throttled this store lately, wait for a turn among the store's requests.
+            // If the server is down, wait for a probe. If it has throttled this store lately, wait for a turn among the
+            // store's requests.
             let server = self.pauses.of(server(built.uri()), self.context.clock.monotonic());
+            let identity = (built.method().clone(), built.uri().clone());
+            let digest =
+                || BuildHasherDefault::<DefaultHasher>::new().hash_one((&identity, request.body.expose()));
+            let probe = match attempt {
+                0 => Box::pin(server.outage.admit(digest, &*self.context.clock)).await?,
+                _ => Probe::default(),
+            };
             let turn = server.turn(&self.context, last_start).await;
             let turn =
                 turn.map_err(|why| ProviderError::retryable(format!("{}: {why}", request.describe())))?;
@@ -190,10 +210,16 @@ impl HttpClient {
                 server.record_served(now);
             }
 
-            // Retry after a delay if the request may be repeated and there is time. Otherwise return the result, with
-            // the memory (`room`) that is reserved for it.
+            let is_paced = throttled || requested.is_some();
+            let outage = self.note_health(&server.outage, (probe, digest), &result, is_paced);
+
+            // Retry after a delay if the request may be repeated and there is time. In an outage, that takes the store's
+            // own setting. Otherwise return the result, with the memory (`room`) that is reserved for it.
             let repeatable = match request.repeat {
                 Repeat::Never => false,
+                _ if outage.is_some() && self.context.retry.is_none_or(|it| it.max_retries.is_none()) => {
+                    false
+                }
                 Repeat::IfUnexecuted => unexecuted,
                 Repeat::Always => unexecuted || transient,
             };
@@ -206,11 +232,49 @@ impl HttpClient {
                 attempt += 1;
                 continue;
             }
-            return match result {
-                Ok(answer) => Ok(Response::new(answer, request, room)),
-                Err(error) => Err(self.explain(&request, &error)),
+            return match (outage, result) {
+                (Some(error), _) => Err(error),
+                (None, Ok(answer)) => Ok(Response::new(answer, request, room)),
+                (None, Err(error)) => Err(self.explain(&request, &error)),
             };
         }
+    }
+
+    /// Records what `result` shows about its server, and returns the error of all requests if that is down. A server
+    /// that `is_paced` has said itself when to come back.
+    fn note_health(
+        &self,
+        outage: &Outage,
+        (probe, digest): (Probe, impl Fn() -> u64),
+        result: &Result<Answer, TransportError>,
+        is_paced: bool,
+    ) -> Option<ProviderError> {
+        let symptom = match result {
+            Ok(answer) if let Some(why) = (self.explain_outage)(answer) => {
+                Symptom { why: why.to_owned(), is_general: true }
+            }
+            Ok(Answer { status: status @ 502..=504, .. }) if !is_paced => {
+                Symptom { why: format!("it responds with status {status}"), is_general: false }
+            }
+            Ok(_) => {
+                outage.end();
+                return None;
+            }
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::Dns | ErrorKind::ConnectionRefused | ErrorKind::ConnectionTimeout
+                ) =>
+            {
+                let advice = advice::for_failure(error.kind(), self.provider, self.environment.variables());
+                Symptom {
+                    why: Vec::from_iter([error.to_string()].into_iter().chain(advice)).join("; "),
+                    is_general: true,
+                }
+            }
+            Err(_) => return None,
+        };
+        outage.record(probe, digest(), symptom, self.context.clock.monotonic())
     }
 
     /// Counts a call in the metrics, and records a denial or a TLS failure for the context.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::Rejections;
+use super::outage::Outage;
 use super::retry::{MAX_DELAY, QUOTA_PERIOD, jitter};
 use crate::contract::Services;
 
@@ -29,8 +30,8 @@ const WIDENING: f64 = 1.5;
 /// The time in which the gap between a store's requests halves, once its server has stopped throttling.
 const HALF_LIFE: Duration = Duration::from_secs(5);
 
-/// How long one store's requests have to wait because a server has throttled them or rejected its login. Clones share
-/// their state.
+/// How long one store's requests have to wait because a server is down, has throttled them or has rejected its login.
+/// Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Pauses(Arc<Shared>);
 
@@ -68,6 +69,7 @@ pub(super) struct Server {
     /// it in the order of their arrival.
     line: tokio::sync::Mutex<()>,
     pace: Mutex<Pace>,
+    pub(super) outage: Outage,
 }
 
 /// How fast requests may be sent to one server. All times are monotonic.

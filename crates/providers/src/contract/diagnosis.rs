@@ -28,6 +28,8 @@ pub enum Cause {
     StatementFailed,
     /// The caller may change nothing, and the read could issue or change a credential.
     WouldIssue,
+    /// The server has failed all recent requests of the store, so the error is the same for each.
+    Outage,
 }
 
 /// An HTTP response that made a provider fail while a store was being checked. It is interpreted to find out whether

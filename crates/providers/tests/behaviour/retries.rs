@@ -190,3 +190,25 @@ async fn a_rate_limit_gets_more_retries_than_an_outage_unless_they_are_turned_of
         assert_eq!(world.network.reset().len(), attempts, "{idle_seconds} {max_retries:?}");
     }
 }
+
+#[tokio::test]
+async fn secrets_that_a_gateway_fails_hold_back_no_other() {
+    let world = World::default();
+    world.network.route("store.test", |request| {
+        Response::new(if request.uri().path() == "/good" { 200 } else { 503 }, "")
+    });
+    let client = world.context().http("Test", Options::default()).unwrap();
+    let get = async |path: &str| {
+        client.send("Call", Request::get(format!("{URL}{path}"))).await.map(|it| it.status)
+    };
+    for path in ["a", "b", "c"] {
+        assert_eq!(get(path).await, Ok(503));
+    }
+    world.network.reset();
+    assert!(get("d").await.unwrap_err().is(coffer_providers::contract::Cause::Outage));
+    assert_eq!(world.network.reset().len(), 1, "an outage has no retries");
+
+    let start = world.clock.monotonic();
+    assert_eq!((get("good").await, world.clock.monotonic()), (Ok(200), start));
+    assert_eq!(get("d").await, Ok(503), "a response has ended the outage");
+}

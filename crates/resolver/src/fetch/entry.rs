@@ -4,7 +4,7 @@ use std::fmt;
 
 use coffer_model::annotations::optional;
 use coffer_model::eso::external_secret::StoreRef;
-use coffer_providers::contract::RemoteRef;
+use coffer_providers::contract::{Cause, RemoteRef};
 
 use crate::spec::{Source, Spec};
 use crate::{Error, ErrorKind};
@@ -119,6 +119,11 @@ impl FetchError {
     /// Returns the category of the failure.
     pub fn kind(&self) -> ErrorKind {
         self.cause.kind()
+    }
+
+    /// Whether the entry has failed only because its server is down for all requests.
+    pub fn is_outage(&self) -> bool {
+        self.cause.is(Cause::Outage)
     }
 
     /// Describes the entry and the cause of its failure, without ESO's wording around them.

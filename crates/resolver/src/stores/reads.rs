@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use coffer_providers::budget::{self, Budget};
-use coffer_providers::contract::{Document, Find, ProviderError, RemoteKey, Search};
+use coffer_providers::contract::{Cause, Document, Find, ProviderError, RemoteKey, Search};
 use coffer_types::time::{Clock, Timestamp, backoff};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -162,6 +162,8 @@ impl Reads {
         if let Some(last) = &state.last {
             let fresh_enough = match &last.result {
                 Ok(_) => called_at.saturating_sub(max_age) <= last.began,
+                // The probes of an outage limit the requests, and show its end at once.
+                Err(error) if error.is(Cause::Outage) => called_at < last.began,
                 Err(_) if max_age.is_zero() => called_at <= last.began,
                 Err(_) => {
                     let wait = backoff(BACKOFF_BASE, BACKOFF_MAX, state.failures.saturating_sub(1));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_http::Tls;
+use coffer_http::{Answer, Tls};
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -121,7 +121,8 @@ impl Api {
         // A replica responds with 412 until it has caught up.
         let http = context
             .http(provider, Tls { authority, identity }.into())?
-            .unexecuted_when(|answer| answer.status == 412);
+            .unexecuted_when(|answer| answer.status == 412)
+            .down_when(|answer| is_sealed(answer).then_some("it is sealed"));
         let tokens = tokio::sync::Mutex::default();
         let api = Self { spec, context: context.clone(), http, leases, tokens, state: Mutex::default() };
         api.log_in_if_needed(&mut *api.tokens.lock().await).await?;
@@ -427,6 +428,11 @@ async fn identity(spec: &Spec, context: &ProviderContext) -> Result<Option<(Vec<
     };
     let certificate = context.secret_or(certificate, "tls.crt").await?;
     Ok(Some((certificate.expose().to_vec(), context.secret_or(key, "tls.key").await?)))
+}
+
+fn is_sealed(answer: &Answer) -> bool {
+    let errors = || serde_json::from_slice::<Envelope>(answer.body.expose()).ok()?.errors;
+    answer.status == 503 && errors().is_some_and(|errors| errors == ["Vault is sealed"])
 }
 
 /// Whether the request created a lease or a child token, or `None` if the response does not show it.

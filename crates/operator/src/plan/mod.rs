@@ -21,6 +21,7 @@
 mod credentials;
 mod difference;
 mod fields;
+mod generators;
 mod own_secrets;
 mod push;
 mod rehearse;
@@ -129,7 +130,8 @@ pub struct Report {
     /// Why the issued credentials are unknown, if their GeneratorStates could not be listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_unknown: Option<String>,
-    /// The labels and annotations that are meant for Coffer and would have no effect, sorted by kind and name.
+    /// The labels and annotations that are meant for Coffer and would have no effect, sorted by kind and name, and then
+    /// the objects whose next generated value has another form.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
     /// The uses of features that the External Secrets Operator lacks: those of ExternalSecrets, then of PushSecrets.
@@ -137,7 +139,7 @@ pub struct Report {
     pub extensions: Vec<Extension>,
 }
 
-/// A label or annotation that this operator would warn about.
+/// A label or annotation that this operator would warn about, or a change in the form of a generated value.
 #[derive(Debug, Clone, Serialize)]
 pub struct Warning {
     /// The object's kind.
@@ -218,9 +220,11 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
         // Note which login checks isolation would forbid, and collect the extensions: the features in use that ESO
         // lacks.
         let mut extensions = Vec::new();
+        let mut changed_generators = Vec::new();
         for object in &objects {
             if view.manages(object) {
                 login::rehearse(&view, object).await;
+                changed_generators.extend(Box::pin(generators::of_external_secret(&view, object)).await);
                 // The verdict already names a generator that cannot be read.
                 let used = extensions::of_external_secret(&view.api, object).await;
                 extensions.extend(used.into_iter().flatten());
@@ -231,8 +235,14 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
         // check them against quotas and policies.
         let mut demands = Demands::default();
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
-        let pushes =
-            push::run(&view, &namespace, config.concurrent.max(1), &mut demands, &mut extensions).await;
+        let pushes = push::run(
+            &view,
+            &namespace,
+            config.concurrent.max(1),
+            &mut demands,
+            (&mut extensions, &mut changed_generators),
+        )
+        .await;
         let credentials = credentials::note(&view, &namespace).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
@@ -256,7 +266,7 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
             relies_on_trust: view.reliant_objects.all(),
             has_credentials: credentials.as_ref().is_ok_and(|it| *it),
             credentials_unknown: credentials.err().map(|error| error.message),
-            warnings: warnings(&view),
+            warnings: [warnings(&view), changed_generators].concat(),
             extensions,
         })
     }

@@ -7,6 +7,7 @@ use coffer_runtime::informer::Informer;
 use futures::StreamExt as _;
 
 use super::own_secrets::Demands;
+use super::{Warning, generators};
 use crate::api::lookup::list;
 use crate::api::object::kept;
 use crate::context::caches::{keep_namespace, keep_secret, keep_store};
@@ -18,13 +19,13 @@ use crate::push_secret::planned::PushEntry;
 use crate::push_secret::rehearse;
 
 /// Works out what the operator would do for the PushSecrets in `namespace`. Adds the Secrets that it would create for
-/// them to `demands`, and their features that ESO lacks to `extensions`.
+/// them to `demands`, their features that ESO lacks to `extensions`, and changes of their generators to `warnings`.
 pub(super) async fn run(
     view: &View,
     namespace: &str,
     concurrent: usize,
     demands: &mut Demands,
-    extensions: &mut Vec<Extension>,
+    (extensions, warnings): (&mut Vec<Extension>, &mut Vec<Warning>),
 ) -> Result<Vec<PushEntry>, ApiError> {
     if !view.settings.push_secrets {
         return Ok(Vec::new());
@@ -59,6 +60,7 @@ pub(super) async fn run(
         if generator.kind == CLUSTER_GENERATORS.kind && caches.namespaces.is_empty() {
             super::list_namespaces_for_generators(view).await?;
         }
+        warnings.extend(Box::pin(generators::of_push_secret(view, object)).await);
         let user =
             User { kind: PUSH_SECRETS.kind, key: &ObjectKey::new(&object.meta.namespace, &object.meta.name) };
         // The rehearsal names a generator that cannot be read.

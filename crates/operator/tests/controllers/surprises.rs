@@ -207,6 +207,44 @@ async fn a_plan_does_not_fail_a_template_on_the_stand_in_for_a_generated_passwor
     assert_eq!(entry.verdict.to_string(), "would change", "{}", entry.detail);
 }
 
+#[tokio::test]
+async fn a_plan_names_a_secret_whose_next_generated_value_has_another_form() {
+    let webhook = json!({"url": "https://issuer", "result": {"jsonPath": "$"}});
+    for (kind, spec, present, expected) in [
+        (
+            "MFA",
+            json!({"secret": login(), "algorithm": "SHA256"}),
+            Some("123456"),
+            Some("follows its algorithm"),
+        ),
+        ("MFA", json!({"secret": login(), "algorithm": "sha1"}), Some("123456"), None),
+        ("Password", json!({"prefix": "pw-"}), Some("made-up"), Some("gets its prefix")),
+        ("Password", json!({"prefix": "pw-"}), Some("pw-made-up"), None),
+        ("Password", json!({"prefix": "pw-"}), None, None),
+        ("Password", json!({}), Some("made-up"), None),
+        ("Webhook", webhook.clone(), Some("1234567890123456800"), Some("keeps the text of each number")),
+        ("Webhook", webhook, Some("made-up"), None),
+    ] {
+        let world = World::new();
+        world.api.put(&format!("{}s", kind.to_lowercase()), "ns", "g", json!({"spec": spec}));
+        world.api.put(ES, "ns", "es", generated(kind, "g", "1h"));
+        if let Some(value) = present {
+            world.api.put(SECRETS, "ns", "es", json!({"data": {"password": encode(value)}}));
+        }
+        let mut config = world.config("plan");
+        config.generators = coffer_providers::registry::generators();
+        let warnings = rehearse(config).await.unwrap().warnings;
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{spec} {present:?}");
+        for (warning, expected) in warnings.iter().zip(expected) {
+            assert_eq!([&*warning.kind, &*warning.name], ["ExternalSecret", "es"]);
+            assert!(
+                warning.message.starts_with(&format!("the next value of {kind}/g {expected}")),
+                "{warning:?}"
+            );
+        }
+    }
+}
+
 /// The plan's result for the only ExternalSecret.
 async fn planned(world: &World) -> String {
     let mut config = world.config("plan");

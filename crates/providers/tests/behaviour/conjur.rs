@@ -175,7 +175,7 @@ async fn logs_in_with_a_client_certificate() {
 }
 
 /// Requires a client certificate of the CA.
-fn mutual_tls(pki: &Pki) -> Arc<rustls::ServerConfig> {
+pub(crate) fn mutual_tls(pki: &Pki) -> Arc<rustls::ServerConfig> {
     let certificate = |name| CertificateDer::from_pem_file(pki.path(name)).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut roots = rustls::RootCertStore::empty();

@@ -63,6 +63,8 @@ mod injection;
 #[cfg(feature = "keepersecurity")]
 mod keeper;
 mod local_generators;
+#[cfg(feature = "gcr")]
+mod metadata_service;
 #[cfg(feature = "nebiusmysterybox")]
 mod nebius;
 mod network;
@@ -91,6 +93,8 @@ mod previder;
 mod pulumi;
 #[cfg(feature = "quay")]
 mod quay;
+#[cfg(feature = "redis")]
+mod redis;
 mod responses;
 mod retries;
 #[cfg(feature = "scaleway")]

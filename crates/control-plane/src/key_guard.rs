@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coffer_config::encryption::Transformers;
 use coffer_crypto::Transformer;
-use coffer_keys::at_rest::lost_copy;
+use coffer_keys::at_rest::{AtRestError, lost_copy};
 use coffer_keys::audit::key_guard::KeyGuard;
 use coffer_server::encryption::{Encryption, Vet};
 use coffer_server::health::HealthCheck;
@@ -29,6 +29,18 @@ pub(crate) struct Guard {
     clusters: Clusters,
     prefix: String,
     clock: Arc<dyn Clock>,
+}
+
+/// Why a reloaded configuration may not decrypt everything that the present one does.
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    #[error(
+        "no provider in the file decrypts {0}: keep the one that it is stored under (identity, for plaintext) after the \
+         new one until `coffer keys migrate` has finished"
+    )]
+    Object(String),
+    #[error(transparent)]
+    Unchecked(#[from] AtRestError),
 }
 
 impl Guard {
@@ -58,21 +70,17 @@ impl Guard {
             let guard = self.clone();
             let present = encryption.current().transformers();
             Box::pin(async move {
-                guard.keep_readable(&present, &next).await?;
+                guard.keep_readable(&present, &next).await.map_err(|error| error.to_string())?;
                 guard.verify(&KeyGuard::new(next.transformer_for("", "secrets"))).await
             })
         })
     }
 
     /// Fails if `next` does not decrypt a stored object that `present` does, or if that cannot be checked.
-    async fn keep_readable(&self, present: &Transformers, next: &Transformers) -> Result<(), String> {
+    async fn keep_readable(&self, present: &Transformers, next: &Transformers) -> Result<(), Unreadable> {
         for kv in self.clusters.all() {
-            let lost = lost_copy(&**kv, present, next, &self.prefix).await;
-            if let Some(key) = lost.map_err(|error| error.to_string())? {
-                return Err(format!(
-                    "no provider in the file decrypts {key}: keep the one that it is stored under (identity, for \
-                     plaintext) after the new one until `coffer keys migrate` has finished"
-                ));
+            if let Some(key) = lost_copy(&**kv, present, next, &self.prefix).await? {
+                return Err(Unreadable::Object(key));
             }
         }
         Ok(())

@@ -69,7 +69,7 @@ impl Input {
         // JSON first: YAML has no surrogate pairs.
         let json = serde_json::from_str(text).map(|document| vec![document]);
         json.or_else(|_| yaml::documents(text.as_bytes()))
-            .map_err(|error| self.invalid(yaml::diagnose(text).unwrap_or(error)))
+            .map_err(|error| self.invalid(yaml::diagnose(text).unwrap_or_else(|| error.to_string())))
     }
 
     /// All documents, with lists replaced by their items.

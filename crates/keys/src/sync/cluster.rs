@@ -87,9 +87,8 @@ impl Standby<'_> {
         let mut progress = None;
         loop {
             let mut outcome = None;
-            let (slot, kept) = (&mut outcome, &mut progress);
-            let lead = |stop: CancellationToken| async move {
-                *slot = stop.run_until_cancelled(self.lead(kept)).await
+            let lead = async |stop: CancellationToken| {
+                outcome = stop.run_until_cancelled(self.lead(&mut progress)).await
             };
             let election = Election::new(config.clone(), self.api.clone(), replicator.link.clock.clone());
             let ended = election.reported(replicator.outages.clone()).run(stop.clone(), lead).await;

@@ -133,7 +133,11 @@ impl Inputs<'_> {
 }
 
 /// Decodes rendered YAML. The inner error means that it is not valid.
-fn document(meter: &Meter, text: &SecretBytes, data: &SecretMap) -> Result<Result<Json, String>, Limit> {
+fn document(
+    meter: &Meter,
+    text: &SecretBytes,
+    data: &SecretMap,
+) -> Result<Result<Json, yaml::InvalidDocument>, Limit> {
     meter.decode_yaml(text.expose())?;
     // Every map has one of these characters, and is far larger in memory than in the text.
     meter.fits(tree::MAP * text.expose().iter().filter(|byte| b":{?".contains(byte)).count())?;

@@ -63,7 +63,7 @@ impl Part<'_> {
             meter.decode_yaml(output.expose())?;
             let entries = yaml::string_map(output.expose())
                 .map_err(|why| format!("could not unmarshal template to 'map[string][]byte': {why}"))?;
-            check_inserted(&output, &entries, data)?;
+            check_inserted(&output, &entries, data).map_err(|error| error.to_string())?;
             let decoded = entries.into_iter().map(|(key, value)| Ok((key, self.decode(None, value)?)));
             decoded.collect::<Result<_, String>>()?
         } else {
@@ -92,9 +92,16 @@ impl Part<'_> {
     }
 }
 
+/// A rendered document does not have a value as it was inserted.
+#[derive(Debug, thiserror::Error)]
+#[error("YAML reads a part of the value {name:?} as syntax; insert it with toJson, which quotes it")]
+struct AlteredValue {
+    name: String,
+}
+
 /// Fails if a line `KEY: VALUE` of `document` has one of the values in `data`, but its entry does not. YAML has then
 /// taken a part of the value for syntax, such as a comment, a tag or an escape.
-fn check_inserted(document: &SecretBytes, entries: &SecretMap, data: &SecretMap) -> Result<(), String> {
+fn check_inserted(document: &SecretBytes, entries: &SecretMap, data: &SecretMap) -> Result<(), AlteredValue> {
     let names: HashMap<&[u8], &String> = data.iter().map(|(name, value)| (value.expose(), name)).collect();
     let text = str::from_utf8(document.expose()).unwrap_or_default();
     let indentation = |line: &str| line.len() - line.trim_start().len();
@@ -113,9 +120,7 @@ fn check_inserted(document: &SecretBytes, entries: &SecretMap, data: &SecretMap)
         // The entry may have another value, such as the one that `quote` has escaped.
         if let Some(name) = altered.next().filter(|_| entry.is_empty() || !names.contains_key(entry.expose()))
         {
-            return Err(format!(
-                "YAML reads a part of the value {name:?} as syntax; insert it with toJson, which quotes it"
-            ));
+            return Err(AlteredValue { name: (*name).clone() });
         }
     }
     Ok(())

@@ -49,7 +49,7 @@ fn from_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'
             crate::yaml::type_error(&Tree::Int(0), "map[string]interface {}")
         }
         Ok(other) => crate::yaml::type_error(&other, "map[string]interface {}"),
-        Err(error) => crate::yaml::syntax_error(&error),
+        Err(error) => crate::yaml::syntax_error(&error).to_string(),
     };
     if memchr::memmem::find(context.source, b"Error").is_none() {
         return Err("the value is not a valid YAML map".into());

@@ -10,17 +10,32 @@ use coffer_types::{SecretBytes, Value};
 
 pub use position::{Outline, SyntaxError, diagnose, position};
 
+/// Why a document cannot be converted to JSON. It contains nothing of the document, which the parser's message can quote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDocument {
+    /// It is no valid YAML.
+    #[error("error converting YAML to JSON: yaml: {}invalid YAML", .line.map(|it| format!("line {it}: ")).unwrap_or_default())]
+    Syntax {
+        /// The number of the line, if the parser names one.
+        line: Option<usize>,
+    },
+    /// It has too many levels.
+    #[error("error converting YAML to JSON: nested too deeply")]
+    TooDeep,
+}
+
 /// Reads the output of a `KeysAndValues` template: a map of scalars.
 ///
 /// Numbers and booleans keep their text, such as `007` and `yes`.
 /// The error contains nothing of the document.
 pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, String> {
     let quoted = scalars::as_strings(document);
-    let members = match yaml::decode_string_map(quoted.expose()).map_err(|error| syntax_error(&error))? {
-        Value::Null => return Ok(BTreeMap::new()),
-        Value::Object(members) => members,
-        other => return Err(type_error(&other, "map[string]string")),
-    };
+    let members =
+        match yaml::decode_string_map(quoted.expose()).map_err(|error| syntax_error(&error).to_string())? {
+            Value::Null => return Ok(BTreeMap::new()),
+            Value::Object(members) => members,
+            other => return Err(type_error(&other, "map[string]string")),
+        };
     let entries = members.into_iter().map(|(key, value)| match value {
         Value::Null => Ok((key, SecretBytes::new(Vec::new()))),
         Value::String(text) => Ok((key, text.into())),
@@ -29,8 +44,8 @@ pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, Stri
     entries.collect()
 }
 
-/// Converts one YAML document to JSON. The error contains nothing of the document.
-pub fn to_json(document: &[u8]) -> Result<serde_json::Value, String> {
+/// Converts one YAML document to JSON.
+pub fn to_json(document: &[u8]) -> Result<serde_json::Value, InvalidDocument> {
     convert(yaml::decode_untyped(document))
 }
 
@@ -39,28 +54,25 @@ pub fn to_json(document: &[u8]) -> Result<serde_json::Value, String> {
 pub fn rendered_to_json(
     document: &[u8],
     is_inserted: impl Fn(&str) -> bool,
-) -> Result<serde_json::Value, String> {
+) -> Result<serde_json::Value, InvalidDocument> {
     to_json(scalars::quote_inexact(document, is_inserted).expose())
 }
 
-/// Converts every document of a YAML stream to JSON. The error contains nothing of the documents.
-pub fn documents(stream: &[u8]) -> Result<Vec<serde_json::Value>, String> {
+/// Converts every document of a YAML stream to JSON.
+pub fn documents(stream: &[u8]) -> Result<Vec<serde_json::Value>, InvalidDocument> {
     yaml::documents(stream).map(convert).collect()
 }
 
-fn convert(decoded: Result<json::Decoded, DecodeError>) -> Result<serde_json::Value, String> {
+fn convert(decoded: Result<json::Decoded, DecodeError>) -> Result<serde_json::Value, InvalidDocument> {
     let mut compact = Vec::new();
     json::encode_untyped(&decoded.map_err(|error| syntax_error(&error))?.object, &mut compact);
-    serde_json::from_slice(&compact)
-        .map_err(|_| "error converting YAML to JSON: nested too deeply".to_owned())
+    serde_json::from_slice(&compact).map_err(|_| InvalidDocument::TooDeep)
 }
 
-/// Formats a syntax error with only its line number, because the parser's message can quote the document.
-pub(crate) fn syntax_error(error: &DecodeError) -> String {
+pub(crate) fn syntax_error(error: &DecodeError) -> InvalidDocument {
     let line =
         error.0.strip_prefix("yaml: line ").and_then(|rest| rest.split(':').next()?.parse::<usize>().ok());
-    let line = line.map(|line| format!("line {line}: ")).unwrap_or_default();
-    format!("error converting YAML to JSON: yaml: {line}invalid YAML")
+    InvalidDocument::Syntax { line }
 }
 
 pub(crate) fn type_error(found: &Value, wanted: &str) -> String {

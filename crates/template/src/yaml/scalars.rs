@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use coffer_types::SecretBytes;
+use coffer_types::{SecretBytes, encoding};
 use granit_parser::{Event, Parser};
 
 use crate::numbers;
@@ -48,8 +48,9 @@ fn quoted(word: &str) -> String {
 /// Applies `replacement` to each unquoted scalar that could be a number or a boolean, and that has no tag or one of
 /// `tags`. The tag of a replaced scalar is removed. A document that is not valid stays so.
 fn replace(document: &[u8], tags: &[&str], replacement: impl Fn(&str) -> Option<String>) -> SecretBytes {
-    let source = str::from_utf8(document).unwrap_or_default();
-    let source = source.strip_prefix('\u{feff}').unwrap_or(source);
+    let decoded = encoding::to_utf8_lossy(document);
+    // A document in UTF-16 is left to the decoder, which rejects it.
+    let source = str::from_utf8(document).and(str::from_utf8(decoded.expose())).unwrap_or_default();
     let mut edits: Vec<(Range<usize>, String)> = Vec::new();
     for (event, span) in Parser::new_from_str(source).map_while(Result::ok) {
         let Event::Scalar { value, style, tag, .. } = event else { continue };

@@ -27,7 +27,9 @@ const UNSUPPORTED: [&str; 11] = [
 
 /// The endpoint of the current context.
 pub(super) fn parse(bytes: &[u8]) -> Result<Endpoint> {
-    let file = serde_json::from_slice(bytes).or_else(|_| yaml::to_json(bytes)).map_err(config)?;
+    let file = serde_json::from_slice(bytes)
+        .or_else(|_| yaml::to_json(bytes))
+        .map_err(|error| config(error.to_string()))?;
     let context = entry(&file, "context", &file["current-context"])?;
     let cluster = entry(&file, "cluster", &context["cluster"])?;
     let user = entry(&file, "user", &context["user"])?;

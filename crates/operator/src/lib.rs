@@ -27,7 +27,7 @@ mod external_secret;
 mod generated;
 mod generator;
 pub mod hand_back;
-mod internal;
+pub mod internal;
 pub mod leaving;
 pub mod notify;
 pub mod plan;

@@ -68,6 +68,8 @@ impl Cluster {
     }
 }
 
+const COPIED: &str = "secret/app.replaced has the earlier values";
+
 #[track_caller]
 fn assert_prints(output: &Output, lines: &[&str]) {
     assert_eq!(
@@ -106,13 +108,13 @@ fn an_import_creates_updates_and_prunes_and_names_each_key() {
     let updated = "secret/app updated in namespace default";
     let kept = "  kept, but no longer in the file (--prune removes them): B, EMPTY";
     let output = cluster.import(second, "secret/app");
-    assert_prints(&output, &[updated, "  added: D", "  changed: A", kept, "  unchanged: 1 key"]);
+    assert_prints(&output, &[updated, "  added: D", "  changed: A", kept, "  unchanged: 1 key", COPIED]);
     assert!(output.stderr.contains("warning: .env, line 4: this value replaces that of line 1"));
     assert_eq!(cluster.stored("app"), ["A=hidden-2", "B=hidden$x", "C=hidden", "D=", "EMPTY="]);
 
     assert_fails(&cluster.import("# nothing\n", "secret/app --prune"), 1, ".env has no variables");
     let pruned = cluster.import(second, "secret/app --prune");
-    assert_prints(&pruned, &[updated, "  removed: B, EMPTY", "  unchanged: 3 keys"]);
+    assert_prints(&pruned, &[updated, "  removed: B, EMPTY", "  unchanged: 3 keys", COPIED]);
     assert_eq!(cluster.stored("app"), ["A=hidden-2", "C=hidden", "D="]);
 }
 
@@ -128,8 +130,11 @@ fn the_values_of_another_tool_are_replaced_only_on_request_and_never_pruned() {
     assert_eq!(cluster.stored("app"), ["A=hidden-helm", "B=hidden"]);
 
     let overwritten = cluster.import("A=hidden\nB=hidden", "secret/app --overwrite");
-    assert_prints(&overwritten, &[updated, "  overwritten, from helm: A", "  unchanged: 1 key"]);
-    assert_prints(&cluster.import("A=hidden-3\nB=hidden-3", "secret/app"), &[updated, "  changed: A, B"]);
+    assert_prints(&overwritten, &[updated, "  overwritten, from helm: A", "  unchanged: 1 key", COPIED]);
+    assert_prints(
+        &cluster.import("A=hidden-3\nB=hidden-3", "secret/app"),
+        &[updated, "  changed: A, B", COPIED],
+    );
     assert_eq!(cluster.stored("app"), ["A=hidden-3", "B=hidden-3"]);
 }
 
@@ -179,7 +184,38 @@ fn a_value_is_emptied_only_with_overwrite() {
     );
     assert_eq!(cluster.stored("app"), ["EMPTY=", "P=hidden"]);
 
-    let lines =
-        ["secret/app updated in namespace default", "  added: NEW", "  emptied: P", "  unchanged: 1 key"];
+    let lines = [
+        "secret/app updated in namespace default",
+        "  added: NEW",
+        "  emptied: P",
+        "  unchanged: 1 key",
+        COPIED,
+    ];
     assert_prints(&cluster.import(template, "secret/app --overwrite"), &lines);
+}
+
+#[test]
+fn a_replaced_or_pruned_value_is_copied_first() {
+    let cluster = Cluster::start();
+    for (content, arguments) in [("P=hidden-real", "secret/app"), ("P=hidden-real\nB=hidden", "secret/app")] {
+        assert_eq!(cluster.import(content, arguments).code, 0);
+    }
+    let preview = cluster.import("P=hidden-example", "secret/app --dry-run");
+    assert!(preview.stdout.ends_with("secret/app.replaced would get the earlier values\n"));
+    assert!(cluster.stored("app.replaced").is_empty());
+
+    for arguments in ["secret/app", "secret/app --prune"] {
+        assert_eq!(cluster.import("P=hidden-example", arguments).code, 0);
+    }
+    assert_eq!(cluster.stored("app.replaced.1"), ["B=hidden", "P=hidden-real"]);
+    assert_eq!(cluster.stored("app.replaced"), ["B=hidden", "P=hidden-example"]);
+}
+
+#[test]
+fn nothing_is_replaced_while_its_copy_cannot_be_written() {
+    let cluster = Cluster::start();
+    cluster.create(json!({"metadata": {"name": "app.replaced"}}));
+    assert_eq!(cluster.import("P=hidden", "secret/app").code, 0);
+    assert_fails(&cluster.import("P=hidden-2", "secret/app --overwrite"), 1, "was not made by Coffer");
+    assert_eq!([cluster.stored("app"), cluster.stored("app.replaced")], [["P=hidden"], ["A=hidden-helm"]]);
 }

@@ -3,7 +3,7 @@
 //! They get only those labels of their object that `--internal-secret-labels` names. That list is empty by default,
 //! because tools that select Secrets by label would load these too.
 
-pub(crate) mod replaced;
+pub mod replaced;
 pub(crate) mod retention;
 
 use coffer_model::annotations::INTERNAL_LABEL;
@@ -78,16 +78,24 @@ impl Lifetime {
 
 /// Why one of the operator's own Secrets cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
+    /// A request for the Secret of this name has failed.
     #[error("could not use secret {0}: {1}")]
     Api(String, ApiError),
+    /// Somebody else has created a Secret of this name.
     #[error("secret {0} was not made by Coffer, which needs that name. Rename it")]
     Foreign(String),
+    /// The Secret of this name cannot be decoded.
     #[error("secret {0} is damaged, or a later release wrote it. Restore or delete it")]
     Damaged(String),
 }
 
 impl Error {
+    /// Whether a role, a quota or an admission policy has denied the request.
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Self::Api(_, error) if crate::api::denial::is_denial(error))
+    }
+
     /// Whether somebody else wrote at the same time.
     pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, Self::Api(_, error) if error.is_conflict() || error.is_already_exists())

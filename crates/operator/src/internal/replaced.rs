@@ -1,6 +1,8 @@
 //! Copies of displaced values. `NAME.replaced` has a Secret's data from before the last write that displaced one, and
 //! `NAME.replaced.1` and so on are earlier copies. `retention` says which of them stay.
 //!
+//! A sync, a push and an import all make their copy here, and write only after that has succeeded.
+//!
 //! A copy has the label `coffer.dev/internal` and no owner. A later copy moves the earlier one to the first free name
 //! from `NAME.replaced.1` on, so the names are in no order.
 
@@ -9,15 +11,14 @@ use std::time::Duration;
 
 use coffer_model::Labels;
 use coffer_model::secret::{Secret, SecretMap};
-use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
 use coffer_types::time::{Timestamp, rfc3339};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::retention::Note;
+use super::retention::{Note, Origin};
 use super::{DELETE_AFTER, Error, FIELD_MANAGER, Lifetime, NOTE, REPLACED, WHEN_UNNEEDED};
-use crate::api::denial::is_denial;
 use crate::context::view::View;
 use crate::internal;
 
@@ -43,25 +44,47 @@ pub(crate) struct Displaced<'a> {
 /// Stores the copy, and returns its name. Returns `None` if the API server has denied it and `--optional-copies` allows
 /// that.
 pub(crate) async fn keep(view: &View, displaced: Displaced<'_>) -> Result<Option<String>, Error> {
-    match write(view, displaced).await {
-        Err(Error::Api(_, error)) if view.settings.optional_copies && is_denial(&error) => Ok(None),
+    match write(&view.api, Some(view), view.clock.now(), displaced).await {
+        Err(error) if view.settings.optional_copies && error.is_denial() => Ok(None),
         result => result.map(Some),
     }
 }
 
+/// Stores the `data` of the Secret `subject` before the command `writer` changes it, and returns the copy's name.
+///
+/// # Errors
+/// If the copy cannot be written.
+pub async fn keep_for_command(
+    api: &Api,
+    (subject, data): (&ObjectKey, &SecretMap),
+    writer: &str,
+    now: Timestamp,
+) -> Result<String, Error> {
+    let note = Note { origin: Origin::ADOPTED, writer: writer.to_owned(), ..Note::default() };
+    write(api, None, now, Displaced { subject, data, labels: &Labels::new(), note, end: None }).await
+}
+
+/// The name of the latest copy of `subject`.
+pub fn name(subject: &ObjectKey) -> String {
+    internal::key(subject, REPLACED).name
+}
+
+/// The caches of `view` save requests. A command has none.
 async fn write(
-    view: &View,
+    api: &Api,
+    view: Option<&View>,
+    now: Timestamp,
     Displaced { subject, data, labels, note, end }: Displaced<'_>,
 ) -> Result<String, Error> {
     let key = internal::key(subject, REPLACED);
-    let existing = internal::read(&view.api, &key, REPLACED).await?;
+    let existing = internal::read(api, &key, REPLACED).await?;
     let latest = existing.as_ref().and_then(|it| serde_json::from_str::<Note>(it.annotation(NOTE)?).ok());
     let is_same = existing.as_ref().is_some_and(|it| it.data == *data);
     if let Some(earlier) = existing.as_ref().filter(|_| !is_same) {
-        set_aside(view, subject, earlier, labels).await?;
+        set_aside(api, view, subject, earlier, labels).await?;
     }
 
-    let until = view.clock.now().as_second();
+    let until = now.as_second();
     let note = match latest {
         Some(same) if is_same => Note {
             origin: same.origin.with(note.origin),
@@ -70,8 +93,12 @@ async fn write(
             ..same
         },
         latest => {
-            let previous =
-                notes(view, subject).into_iter().map(|(_, it)| it).chain(latest).max_by_key(|it| it.number);
+            let previous = view
+                .iter()
+                .flat_map(|view| notes(view, subject))
+                .map(|(_, it)| it)
+                .chain(latest)
+                .max_by_key(|it| it.number);
             let number = previous.as_ref().map_or(1, |it| it.number.saturating_add(1));
             Note { subject: subject.name.clone(), number, since: previous.map(|it| it.until), until, ..note }
         }
@@ -82,7 +109,7 @@ async fn write(
     copy.metadata.owner_references = None;
     copy.metadata.annotations.get_or_insert_default().extend(annotations(&note, end));
     internal::label(&mut copy, labels);
-    internal::write(&view.api, &key, &copy).await?;
+    internal::write(api, &key, &copy).await?;
     Ok(key.name)
 }
 
@@ -92,10 +119,19 @@ fn annotations(note: &Note, end: Option<Timestamp>) -> Labels {
 }
 
 /// Saves the `earlier` copy under the first numbered name that is free, unless an interrupted attempt has done so.
-async fn set_aside(view: &View, subject: &ObjectKey, earlier: &Secret, labels: &Labels) -> Result<(), Error> {
+async fn set_aside(
+    api: &Api,
+    view: Option<&View>,
+    subject: &ObjectKey,
+    earlier: &Secret,
+    labels: &Labels,
+) -> Result<(), Error> {
     let lifetime = Lifetime::of(&earlier.metadata);
     for key in (1..).map(|number| numbered(subject, number)) {
-        if view.caches.secrets.get(&key).is_some_and(|it| it.lifetime.as_deref() != lifetime.as_ref()) {
+        if view
+            .and_then(|it| it.caches.secrets.get(&key))
+            .is_some_and(|it| it.lifetime.as_deref() != lifetime.as_ref())
+        {
             continue;
         }
         let mut copy = internal::new(&key, REPLACED);
@@ -104,8 +140,8 @@ async fn set_aside(view: &View, subject: &ObjectKey, earlier: &Secret, labels: &
         internal::label(&mut copy, labels);
 
         // The cache may lag, so only the API server can say what has the name.
-        match view.api.get::<Secret>(&SECRETS, &key).await.map_err(|it| Error::Api(key.name.clone(), it))? {
-            None => return internal::write(&view.api, &key, &copy).await.map(drop),
+        match api.get::<Secret>(&SECRETS, &key).await.map_err(|it| Error::Api(key.name.clone(), it))? {
+            None => return internal::write(api, &key, &copy).await.map(drop),
             Some(taken) if taken.data == copy.data && Lifetime::of(&taken.metadata) == lifetime => break,
             Some(_) => {}
         }

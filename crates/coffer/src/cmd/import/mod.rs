@@ -10,8 +10,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_check::manifests::input::Input;
 use coffer_model::secret::{Secret, SecretMap};
+use coffer_operator::internal::{self, replaced};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_runtime::clock::SystemClock;
 use coffer_types::terminal::{count, printable};
+use coffer_types::time::Clock as _;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use serde::de::IgnoredAny;
@@ -41,8 +44,12 @@ pub(crate) async fn run(global: &Global, flags: &Import) -> Result<Exit, Failure
 
     let plan = plan::plan(&values, &secret, flags.prune);
     let has_changes = plan.keys().any(Action::writes);
+    let mut way_back = String::new();
     if has_changes {
         check_may_write(&secret, &plan, flags)?;
+        if plan::displaces(&plan, &secret) {
+            way_back = keep_copy(&api, &url, (&key, &secret.data), flags).await?;
+        }
         let write =
             if is_new { creation(&key, secret, values) } else { update(&key, &secret, &values, &plan) };
         write.send(&api, flags.dry_run).await.map_err(|error| failure(&url, &error))?;
@@ -55,8 +62,40 @@ pub(crate) async fn run(global: &Global, flags: &Import) -> Result<Exit, Failure
     };
     let note = if flags.dry_run { " (dry run)" } else { "" };
     let heading = printable(&format!("secret/{} {outcome} in namespace {}{note}", key.name, key.namespace));
-    put(&format!("{heading}\n{}", describe(&plan)))?;
+    put(&format!("{heading}\n{}{way_back}", describe(&plan)))?;
     Ok(Exit::Done)
+}
+
+/// Copies the present data of the Secret, and returns the line that says where. With `--overwrite`, a copy that the API
+/// server denies does not stop the import.
+async fn keep_copy(
+    api: &Api,
+    url: &str,
+    present: (&ObjectKey, &SecretMap),
+    flags: &Import,
+) -> Result<String, Failure> {
+    let name = replaced::name(present.0);
+    if flags.dry_run {
+        return Ok(format!("secret/{name} would get the earlier values\n"));
+    }
+    let problem = |why: &str| {
+        Failure::problem(printable(&format!(
+            "cannot copy the values that the import would replace: {why}; nothing was written"
+        )))
+    };
+    match replaced::keep_for_command(api, present, FIELD_MANAGER, SystemClock::new().now()).await {
+        Ok(_) => Ok(format!("secret/{name} has the earlier values\n")),
+        Err(error) if error.is_denial() && flags.overwrite => {
+            Ok("there is no copy of the earlier values, because the API server has denied it\n".to_owned())
+        }
+        // The message of an admission webhook can quote the content.
+        Err(error) if error.is_denial() => Err(problem(&format!("the API server denies secret/{name}"))
+            .next(
+                "check your permissions and the namespace's quota, or add --overwrite to go without a copy",
+            )),
+        Err(internal::Error::Api(_, error)) => Err(failure(url, &error)),
+        Err(error) => Err(problem(&error.to_string())),
+    }
 }
 
 /// Parses the `.env` file at `path`, and prints its warnings.
@@ -109,7 +148,7 @@ fn check_may_write(secret: &Secret, plan: &Plan, flags: &Import) -> Result<(), F
         return Ok(());
     }
     Err(blocked(format!("differs from the file in {}", conflicts.join(" and ")))
-        .next("to replace those values, which keeps no copy of them, add --overwrite"))
+        .next("to replace those values, add --overwrite"))
 }
 
 /// The one request that changes the Secret.

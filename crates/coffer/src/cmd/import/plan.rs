@@ -40,6 +40,12 @@ impl Action {
     }
 }
 
+/// Whether `plan` replaces or removes a value of `secret`, which therefore has to be copied first.
+pub(super) fn displaces(plan: &Plan, secret: &Secret) -> bool {
+    let mut written = plan.iter().filter(|(action, _)| action.writes()).flat_map(|(_, keys)| keys);
+    written.any(|key| secret.data.get(key).is_some_and(|value| !value.is_empty()))
+}
+
 /// The field manager of a key, or `None` if the Secret records none.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OtherTool(Option<String>);

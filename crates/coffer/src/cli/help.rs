@@ -23,6 +23,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
     ("Notifications", "operator", "notification-*"),
     ("Leader election", CONTROLLERS, "enable-leader-election leader-election-*"),
     ("Metrics and probes", CONTROLLERS, "metrics-* live-addr healthz-addr"),
+    ("TLS", CONTROLLERS, "tls-ciphers tls-curve-preferences tls-min-version"),
     ("Logging", CONTROLLERS, "loglevel log-format zap-*"),
     ("Load", "operator", "concurrent* client-* store-requeue-interval"),
     ("Kinds", "operator", "enable-cluster-* enable-secret-store-* enable-push-secret-*"),

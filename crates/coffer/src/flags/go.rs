@@ -69,12 +69,15 @@ const IGNORED: &[(&[&str], &str)] = &[
             "experimental-enable-doppler-oidc-cache",
             "experimental-doppler-oidc-cache-size",
             "doppler-etag-cache-size",
+            "enable-dvls-client-cache",
+            "dvls-client-cache-size",
             "pulumi-oidc-cache-size",
             "mysterybox-tokens-cache-size",
             "mysterybox-connections-cache-size",
         ],
         "each store keeps its client and token for up to an hour",
     ),
+    (&["webhook-provider-max-response-size"], "a store's response is limited to 16 MiB"),
 ];
 
 /// Iterates over the name of each ignored flag, with the reason.
@@ -150,7 +153,8 @@ mod tests {
     fn every_flag_of_the_chart_is_accepted() {
         let common = "--metrics-addr=:8080 --loglevel=info --zap-time-encoding=epoch --enable-http2=true
             --metrics-secure=true --metrics-cert-dir=/etc/tls --metrics-cert-name=/etc/tls/tls.crt
-            --metrics-key-name=/etc/tls/tls.key --metrics-auth=true";
+            --metrics-key-name=/etc/tls/tls.key --metrics-auth=true --tls-min-version=1.3
+            --tls-ciphers=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 --tls-curve-preferences=X25519,CurveP256";
         for own in [
             "--enable-leader-election=true --leader-election-id=a --leader-election-lease-duration=137s
             --leader-election-renew-deadline=1m47s --leader-election-retry-period=26s --namespace=team
@@ -158,7 +162,8 @@ mod tests {
             --enable-cluster-push-secret-reconciler=false --enable-push-secret-reconciler=false
             --enable-secret-store-reconciler=false --store-requeue-interval=30s --controller-class=a
             --enable-extended-metric-labels=true --enable-vault-token-cache=true --concurrent=1
-            --vault-token-cache-size=262144 --unsafe-allow-generic-targets=true --live-addr=:8082",
+            --vault-token-cache-size=262144 --unsafe-allow-generic-targets=true --live-addr=:8082
+            --enable-dvls-client-cache=true --dvls-client-cache-size=64",
             "webhook --port=10250 --dns-name=a.b.svc --cert-dir=/tmp/certs --check-interval=5m
             --healthz-addr=:8081 --lookahead-interval=2160h0m0s",
             "certcontroller --crd-requeue-interval=5m --service-name=a --service-namespace=b --secret-name=a

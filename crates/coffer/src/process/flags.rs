@@ -1,5 +1,6 @@
 //! The flags of every controller.
 
+use super::tls::TlsFlags;
 use crate::flags::go::{GoBool, Ignored, ListenAddress};
 use crate::flags::go_duration;
 use clap::Args;
@@ -57,6 +58,9 @@ pub(crate) struct ProcessFlags {
     /// Key file in --metrics-cert-dir
     #[arg(long, value_name = "FILE", default_value = "tls.key")]
     pub(crate) metrics_key_name: String,
+
+    #[command(flatten)]
+    pub(crate) tls: TlsFlags,
 
     /// Log level: debug, info, warn or error. Overrides -v
     #[arg(long, value_name = "LEVEL", value_parser = zap_level)]

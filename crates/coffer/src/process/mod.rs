@@ -2,6 +2,7 @@
 
 pub(crate) mod flags;
 pub(crate) mod start;
+mod tls;
 mod usage;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -34,6 +35,8 @@ pub(crate) struct Process<'a> {
     global: &'a Global,
     flags: &'a ProcessFlags,
     signals: Signals,
+    /// What the process's TLS servers allow.
+    pub(crate) tls: TlsPolicy,
     pub(crate) health: Arc<Health>,
     pub(crate) metrics: Arc<Registry>,
     pub(crate) stop: CancellationToken,
@@ -48,6 +51,7 @@ impl<'a> Process<'a> {
                 "--metrics-auth requires --metrics-secure, so that tokens are encrypted",
             ));
         }
+        let tls = flags.tls.policy()?;
         for message in &flags.ignored.0 {
             say(&format!("coffer: {message}"));
         }
@@ -60,7 +64,7 @@ impl<'a> Process<'a> {
         let metrics = Arc::<Registry>::default();
         let ended = CancellationToken::new();
         usage::export(&metrics);
-        Ok(Self { global, flags, signals: Signals::listen()?, health, metrics, stop, ended })
+        Ok(Self { global, flags, signals: Signals::listen()?, tls, health, metrics, stop, ended })
     }
 
     /// Warns that `--client-qps` and `--client-burst` have no effect, in a command other than the operator.
@@ -123,7 +127,7 @@ impl<'a> Process<'a> {
             Certificate::fixed(coffer_operator::certs::self_signed(SystemClock::new().now())?)
         };
         certificate.reload()?;
-        Ok(TlsPolicy::default().server_config(certificate)?)
+        Ok(self.tls.server_config(certificate)?)
     }
 
     /// Runs `work` to its end. A signal cancels [`Self::stop`].

@@ -1,4 +1,4 @@
-//! A serving certificate that is reloaded from its files, and the allowed TLS versions and ciphers.
+//! A serving certificate that is reloaded from its files, and the allowed TLS versions, ciphers and curves.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,13 +7,15 @@ use std::time::Duration;
 use coffer_http::tls::{Bundle, Usage};
 use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
+use rustls::NamedGroup;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 
-/// A serving certificate.
-#[derive(Debug)]
+/// A serving certificate. With the default one, every handshake fails.
+#[derive(Debug, Default)]
 pub struct Certificate {
     files: Option<(PathBuf, PathBuf)>,
     /// The PEM of the chain in use, and the parsed pair.
@@ -77,11 +79,21 @@ pub struct TlsPolicy {
     pub only_tls13: bool,
     /// IANA names of the allowed TLS 1.2 cipher suites; empty for all. As in Go, TLS 1.3 is not affected.
     pub ciphers: Vec<String>,
+    /// The allowed key exchange groups; empty for the default ones.
+    pub groups: Vec<NamedGroup>,
 }
 
 impl TlsPolicy {
     /// Builds the settings of a server.
     pub fn server_config(&self, certificate: Certificate) -> Result<rustls::ServerConfig, String> {
+        let versions = if self.only_tls13 { vec![&TLS13] } else { vec![&TLS13, &TLS12] };
+        let builder = rustls::ServerConfig::builder_with_provider(Arc::new(self.provider()?))
+            .with_protocol_versions(&versions)
+            .map_err(|error| error.to_string())?;
+        Ok(builder.with_no_client_auth().with_cert_resolver(Arc::new(certificate)))
+    }
+
+    fn provider(&self) -> Result<CryptoProvider, String> {
         let mut provider = rustls::crypto::aws_lc_rs::default_provider();
         for name in &self.ciphers {
             if !provider.cipher_suites.iter().any(|suite| iana_name(suite) == *name) {
@@ -97,11 +109,14 @@ impl TlsPolicy {
             suite.tls13().is_some() || self.ciphers.is_empty() || self.ciphers.contains(&iana_name(suite))
         });
 
-        let versions = if self.only_tls13 { vec![&TLS13] } else { vec![&TLS13, &TLS12] };
-        let builder = rustls::ServerConfig::builder_with_provider(Arc::new(provider))
-            .with_protocol_versions(&versions)
-            .map_err(|error| error.to_string())?;
-        Ok(builder.with_no_client_auth().with_cert_resolver(Arc::new(certificate)))
+        if !self.groups.is_empty() {
+            let supported = rustls::crypto::aws_lc_rs::ALL_KX_GROUPS.iter().copied();
+            provider.kx_groups = supported.filter(|group| self.groups.contains(&group.name())).collect();
+        }
+        if provider.kx_groups.is_empty() {
+            return Err("none of the curves is supported; include X25519, CurveP256 or CurveP384".to_owned());
+        }
+        Ok(provider)
     }
 }
 

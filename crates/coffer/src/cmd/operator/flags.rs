@@ -11,7 +11,7 @@
 //! | `--enable-extended-metric-labels` | Metrics have the standard labels only. |
 //! | `--enable-*-caching`, `--enable-partial-cache`, `--enable-secret-api-read-on-cache-mismatch` | Only metadata is cached. |
 //! | The providers' cache flags, such as `--enable-vault-token-cache` | Each store keeps its client and token for up to an hour. |
-//! | `--tls-min-version` below 1.2, CBC suites in `--tls-ciphers` | These are never offered. |
+//! | `--tls-min-version` below 1.2, CBC suites in `--tls-ciphers`, P-521 in `--tls-curve-preferences` | These are never offered. |
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -260,14 +260,6 @@ pub(crate) struct Webhook {
     /// Warn when the certificate expires within this time
     #[arg(long, value_name = "DURATION", default_value = "2160h", value_parser = go_duration)]
     pub(crate) lookahead_interval: Duration,
-
-    /// Allowed TLS 1.2 cipher suites, by IANA name
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
-    pub(crate) tls_ciphers: Vec<String>,
-
-    /// Lowest TLS version: 1.2 or 1.3
-    #[arg(long, value_name = "VERSION", default_value = "1.2", value_parser = ["", "1.0", "1.1", "1.2", "1.3"], hide_possible_values = true)]
-    pub(crate) tls_min_version: String,
 
     /// Address of /healthz and /readyz; 0 disables them
     #[arg(long, value_name = "ADDR", default_value = ":8081")]

@@ -101,8 +101,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let synced = config.synced.clone();
     process.health.add("caches", move || synced.is_cancelled());
     let mut endpoints = process.listen(flags.live_addr, "--live-addr").await?;
-    if let Some((endpoint, url)) = notify::listen(&flags.notifications, &config, process.stop.clone()).await?
-    {
+    if let Some((endpoint, url)) = notify::listen(&flags.notifications, &config, &process).await? {
         config.notifications = Some(endpoint);
         endpoints += &format!(", notifications {url}");
     }

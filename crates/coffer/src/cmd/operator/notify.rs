@@ -7,18 +7,17 @@ use coffer_operator::OperatorConfig;
 use coffer_operator::notify::{Endpoint, PATH, Settings};
 use coffer_providers::contract::ProcessEnvironment;
 use coffer_runtime::serve::{Certificate, TlsPolicy, serve};
-use tokio_util::sync::CancellationToken;
 
 use super::flags::NotificationFlags;
 use crate::exit::Failure;
 use crate::print::say;
-use crate::process::bind;
+use crate::process::{Process, bind};
 
 /// Starts the endpoint if it is enabled. Returns it, for the operator's options, and its URL.
 pub(super) async fn listen(
     flags: &NotificationFlags,
     config: &OperatorConfig,
-    stop: CancellationToken,
+    process: &Process<'_>,
 ) -> Result<Option<(Arc<Endpoint>, String)>, Failure> {
     let address = flags.notification_addr.and_then(|address| address.0);
     let Some((address, token_file)) = address.zip(flags.notification_token_file.clone()) else {
@@ -36,8 +35,8 @@ pub(super) async fn listen(
             .next("create a token with: openssl rand -hex 32")
     })?;
 
-    let tls =
-        tls(flags).map_err(|why| Failure::unreachable(format!("--notification-tls-cert-file: {why}")))?;
+    let tls = tls(flags, &process.tls)
+        .map_err(|why| Failure::unreachable(format!("--notification-tls-cert-file: {why}")))?;
     let (listener, address) = bind(address, "--notification-addr").await?;
     if tls.is_none() && !address.ip().is_loopback() {
         say(
@@ -47,14 +46,14 @@ pub(super) async fn listen(
 
     let url = format!("{}://{address}{PATH}", if tls.is_some() { "https" } else { "http" });
     let endpoint = Arc::new(endpoint);
-    tokio::spawn(serve(listener, tls, endpoint.clone(), stop));
+    tokio::spawn(serve(listener, tls, endpoint.clone(), process.stop.clone()));
     Ok(Some((endpoint, url)))
 }
 
-fn tls(flags: &NotificationFlags) -> Result<Option<rustls::ServerConfig>, String> {
+fn tls(flags: &NotificationFlags, policy: &TlsPolicy) -> Result<Option<rustls::ServerConfig>, String> {
     let files = flags.notification_tls_cert_file.clone().zip(flags.notification_tls_key_file.clone());
     let Some((chain, key)) = files else { return Ok(None) };
     let certificate = Certificate::from_files(chain, key);
     certificate.reload()?;
-    TlsPolicy::default().server_config(certificate).map(Some)
+    policy.server_config(certificate).map(Some)
 }

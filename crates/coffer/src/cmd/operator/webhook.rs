@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coffer_operator::{certs, webhook};
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::serve::{Certificate, TlsPolicy, serve};
+use coffer_runtime::serve::{Certificate, serve};
 use coffer_types::time::Clock;
 
 use super::flags::Webhook;
@@ -23,7 +23,8 @@ pub(crate) async fn run(global: &Global, flags: &Webhook) -> Result<Exit, Failur
     let process = Process::new(global, &flags.process)?;
     process.ignore_rate_limit();
 
-    let tls = tls(flags)?;
+    let certificate = Certificate::from_files(flags.cert_dir.join("tls.crt"), flags.cert_dir.join("tls.key"));
+    let tls = process.tls.server_config(certificate).map_err(Failure::usage)?;
     let probed = flags.clone();
     process.health.add("certs", move || check(&probed, Duration::ZERO).is_ok());
     let handler = Arc::new(webhook::Webhook::new(&process.metrics).with_clock(Arc::new(SystemClock::new())));
@@ -39,17 +40,6 @@ pub(crate) async fn run(global: &Global, flags: &Webhook) -> Result<Exit, Failur
         }
     };
     process.run(work).await
-}
-
-fn tls(flags: &Webhook) -> Result<rustls::ServerConfig, Failure> {
-    if flags.tls_min_version.as_str() < "1.2" {
-        say("coffer: --tls-min-version has no effect: versions below 1.2 are never offered");
-    }
-    let ciphers = flags.tls_ciphers.iter().filter(|name| !name.is_empty()).cloned().collect();
-    let certificate = Certificate::from_files(flags.cert_dir.join("tls.crt"), flags.cert_dir.join("tls.key"));
-    TlsPolicy { only_tls13: flags.tls_min_version == "1.3", ciphers }
-        .server_config(certificate)
-        .map_err(Failure::usage)
 }
 
 fn check(flags: &Webhook, ahead: Duration) -> Result<(), certs::Error> {

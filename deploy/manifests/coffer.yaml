@@ -280,11 +280,35 @@ rules:
     - external-secrets.io
     resources:
     - externalsecrets
-    - secretstores
-    - clusterpushsecrets
-    - clustersecretstores
     - pushsecrets
     verbs:
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
+---
+# Source: coffer/templates/user-roles.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: "coffer-platform-admin"
+  labels:
+    app.kubernetes.io/instance: coffer
+    app.kubernetes.io/name: coffer
+    app.kubernetes.io/version: 0.2.0
+rules:
+  - apiGroups:
+    - external-secrets.io
+    resources:
+    - secretstores
+    - clusterexternalsecrets
+    - clusterpushsecrets
+    - clustersecretstores
+    verbs:
+    - get
+    - list
+    - watch
     - create
     - update
     - patch
@@ -307,16 +331,29 @@ rules:
     - passwords
     - quayaccesstokens
     - sshkeys
+    - stssessiontokens
     - uuids
     - vaultdynamicsecrets
     - webhooks
-    - generatorstates
     verbs:
+    - get
+    - list
+    - watch
     - create
     - update
     - patch
     - delete
     - deletecollection
+  - apiGroups:
+    - generators.external-secrets.io
+    resources:
+    - generatorstates
+    verbs:
+    - get
+    - list
+    - watch
+    - patch
+    - delete
   - apiGroups:
     - generators.coffer.dev
     resources:
@@ -324,6 +361,9 @@ rules:
     - databaselogins
     - httpcredentials
     verbs:
+    - get
+    - list
+    - watch
     - create
     - update
     - patch
@@ -347,10 +387,10 @@ rules:
     - external-secrets.io
     resources:
     - externalsecrets
+    - pushsecrets
     - secretstores
     - clusterpushsecrets
     - clustersecretstores
-    - pushsecrets
     verbs:
     - get
     - list
@@ -372,6 +412,7 @@ rules:
     - passwords
     - quayaccesstokens
     - sshkeys
+    - stssessiontokens
     - uuids
     - vaultdynamicsecrets
     - webhooks
@@ -807,6 +848,10 @@ spec:
         - --port=10250
         image: coffer:0.2.0
         imagePullPolicy: IfNotPresent
+        lifecycle:
+          preStop:
+            sleep:
+              seconds: 10
         livenessProbe:
           failureThreshold: 5
           httpGet:
@@ -845,6 +890,7 @@ spec:
           name: certs
           readOnly: true
       serviceAccountName: coffer-webhook
+      terminationGracePeriodSeconds: 30
       volumes:
       - name: certs
         secret:

@@ -13,7 +13,7 @@
 #
 # FULLNAME is the name of the operator's Deployment.
 # null restores a default, except that a boolean becomes false, a list other than trustedNamespaces becomes empty, and
-# a security context, node selector or optional duration is removed.
+# a security context, node selector, lifecycle or optional duration is removed.
 # The schema checks the names directly under `resources`, but not the content of Kubernetes' other types.
 # All pods but those of the key agent and the Bitwarden SDK server meet the Pod Security level `restricted`.
 # In a clone, the chart has symbolic links into deploy/, so copy it with `helm package`. Helm's notices are harmless.
@@ -245,11 +245,15 @@ rbac:
   create: true
   # Stores with a serviceAccountRef need this, or a Role of their own.
   serviceAccountTokenCreate: true
-  # The built-in roles gain ESO's kinds and Coffer's generators. All three may read Rotations, and none may write them.
+  # The built-in roles may read ESO's kinds and Coffer's. `edit` and `admin` may write ExternalSecrets and PushSecrets.
+  # Writing stores and generators needs the role FULLNAME-platform-admin, which you bind yourself.
   aggregateToView: true
   aggregateToEdit: true
   aggregateToAdmin: true
   servicebindings:
+    create: true
+  leaderElection:
+    # The role for the operator's Lease.
     create: true
   # A flag in extraArgs may need these. restarts, genericTargets and metrics.listen.auth add their own.
   extraRules: []
@@ -257,6 +261,21 @@ rbac:
 openshiftFinalizers: true
 # Lets Vault review the operator's token with that same token.
 systemAuthDelegator: false
+
+# An admission policy that lets only the operator create a GeneratorState or change its spec. It needs Kubernetes 1.30.
+generatorStatePolicy:
+  create: false
+  # Others who may, such as a second operator or a tool that restores backups.
+  additionalUsernames: []
+
+# For metrics over HTTPS, notifications and the webhook. webhook.tls and certController.tls override each value.
+tls: &tls
+  # "1.2" or "1.3".
+  minVersion: ""
+  # IANA names of TLS 1.2 cipher suites, separated by commas.
+  ciphers: ""
+  # Such as [X25519, CurveP256].
+  curvePreferences: []
 
 # The IP families of all Services.
 service:
@@ -304,7 +323,7 @@ metrics: &metrics
     port: 8080
     annotations: {}
 podDisruptionBudget: &podDisruptionBudget
-  # maxUnavailable, if set, replaces minAvailable.
+  # maxUnavailable, if set, replaces minAvailable. unhealthyPodEvictionPolicy is passed on.
   enabled: false
   minAvailable: 1
 networkPolicy: &networkPolicy
@@ -359,6 +378,13 @@ webhook:
   certDir: /tmp/certs
   certCheckInterval: 5m
   lookaheadInterval: ""
+  tls: *tls
+  # Keeps a terminating pod serving until the API server has stopped calling it. Before Kubernetes 1.30, `sleep` is left out.
+  lifecycle:
+    preStop:
+      sleep:
+        seconds: 10
+  terminationGracePeriodSeconds: 30
   # Of the ValidatingWebhookConfigurations.
   annotations: {}
   secretAnnotations: {}
@@ -403,6 +429,7 @@ webhook:
 certController:
   create: true
   requeueInterval: 5m
+  tls: *tls
   rbac:
     create: true
   replicaCount: 1
@@ -589,6 +616,8 @@ prometheusRule:
 # files/dashboard.json, in a ConfigMap for Grafana's sidecar.
 grafanaDashboard:
   enabled: false
+  # Defaults to the release's.
+  namespace: ""
   sidecarLabel: grafana_dashboard
   sidecarLabelValue: "1"
   annotations: {}

@@ -98,6 +98,7 @@ fn bad_values_are_rejected_with_their_name() {
         ("extraArgs.--concurrent=1", "extraArgs"),
         ("extendedMetricLabels=true,strictValues=true", "have no effect: extendedMetricLabels"),
         ("image.repository=example.com/external-secrets/external-secrets", "name Coffer's image"),
+        ("tls.minVersion=1.1", "tls.minVersion must be one of"),
         ("scopedNamespace=team", "set scopedRBAC=true"),
         ("replicaCount=2,leaderElect=false,strictValues=true", "have no effect: leaderElect"),
         ("replicaCount=2,leaderElect=false,rbac.create=false", "needs leaderElect"),
@@ -238,6 +239,27 @@ fn values_reach_the_pod() {
             ARGUMENTS,
             json!("--trusted-namespaces=a,b"),
         ),
+        ("tls.minVersion=1.3", "coffer-cert-controller", ARGUMENTS, json!("--tls-min-version=1.3")),
+        (
+            "tls.curvePreferences={X25519},webhook.tls.curvePreferences={P256,P384}",
+            "coffer-webhook",
+            ARGUMENTS,
+            json!("--tls-curve-preferences=P256,P384"),
+        ),
+        ("concurrent=1", "coffer-webhook", "/containers/0/lifecycle/preStop/sleep/seconds", json!(10)),
+        ("webhook.lifecycle=null", "coffer-webhook", "/containers/0/lifecycle", Value::Null),
+        (
+            "webhook.lifecycle.preStop.httpGet.port=1",
+            "coffer-webhook",
+            "/containers/0/lifecycle/preStop",
+            json!({"httpGet": {"port": 1}}),
+        ),
+        (
+            "webhook.terminationGracePeriodSeconds=0",
+            "coffer-webhook",
+            "/terminationGracePeriodSeconds",
+            json!(0),
+        ),
         ("scopedRBAC=true,scopedNamespace=team", "coffer", ARGUMENTS, json!("--namespace=team")),
     ] {
         let objects = render(&format!("--set={values}"));
@@ -256,6 +278,24 @@ fn users_may_read_rotations_but_not_write_them() {
     };
     assert_eq!(verbs("coffer-view"), json!([["get", "list", "watch"]]));
     assert_eq!(verbs("coffer-edit"), json!([]));
+}
+
+#[test]
+fn no_built_in_role_may_write_a_store_or_a_generator() {
+    let objects = render("");
+    let writable = |role: &Value| -> Vec<Value> {
+        let rules =
+            items(&role["rules"]).iter().filter(|rule| rule["verbs"] != json!(["get", "list", "watch"]));
+        rules.flat_map(|rule| items(&rule["resources"]).to_vec()).collect()
+    };
+    let aggregated =
+        objects.iter().filter(|it| it["metadata"]["labels"].to_string().contains("aggregate-to"));
+    assert_eq!(Vec::from_iter(aggregated.flat_map(writable)), ["externalsecrets", "pushsecrets"]);
+
+    let of_admin = writable(find(&objects, "ClusterRole", "coffer-platform-admin"));
+    for resource in ["secretstores", "clusterexternalsecrets", "stssessiontokens", "databaselogins"] {
+        assert!(of_admin.contains(&resource.into()), "{resource}");
+    }
 }
 
 #[test]

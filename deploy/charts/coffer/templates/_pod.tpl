@@ -4,6 +4,7 @@ A component's pod. The component also has:
   flags    a dict of flags; empty strings are left out
   ports    a dict of the container's ports besides `metrics`
   probes   a dict of the container's probes
+  lifecycle  optional; the container's hooks
   container, sidecars  optional; the container's name, and more containers
   env, mounts  optional; a mount has a `name`, a `path`, a volume `source`, and may be `writable`
 */}}
@@ -19,6 +20,7 @@ A component's pod. The component also has:
 {{- $selector := dict "matchLabels" (include "coffer.selector" . | fromYaml) -}}
 {{- range $pod.topologySpreadConstraints }}{{ $_ := set . "labelSelector" (.labelSelector | default $selector) }}{{ end -}}
 {{- if kindIs "bool" $v.hostUsers }}{{ $_ := set $pod "hostUsers" $v.hostUsers }}{{ end -}}
+{{- with pick $v "terminationGracePeriodSeconds" | values }}{{ $_ := set $pod "terminationGracePeriodSeconds" (first . | int) }}{{ end -}}
 {{- $_ := set $pod "automountServiceAccountToken" (dig "automount" (not .offline) $v.serviceAccount) -}}
 {{- with include "coffer.securityContext" (list . $v.podSecurityContext) | fromYaml }}{{ $_ := set $pod "securityContext" . }}{{ end -}}
 {{- $_ := set $pod "containers" (prepend (concat (.sidecars | default list) ($v.extraContainers | default list)) (include "coffer.container" . | fromYaml)) -}}
@@ -76,6 +78,9 @@ ports:
 {{- with .probes }}
 {{ toYaml . }}
 {{- end }}
+{{- with .lifecycle }}
+lifecycle: {{ toJson . }}
+{{- end }}
 {{- with concat (.env | default list) ($v.extraEnv | default list) }}
 env: {{ toJson . }}
 {{- end }}
@@ -119,15 +124,20 @@ volumeMounts: {{ toJson . }}
 {{- end -}}
 {{- end -}}
 
-{{/* Takes the component's values: the flags that the operator, the webhook, the certcontroller, the restarter and the monitor share. */}}
+{{/* Takes a component: the flags that the operator, the webhook, the certcontroller, the restarter and the monitor share. */}}
 {{- define "coffer.processFlags" -}}
-{{- $listen := .metrics.listen -}}
+{{- $listen := .values.metrics.listen -}}
+{{- $log := .values.log -}}
+{{- $tls := .root.Values.tls -}}
 {{- if and $listen.auth.enabled (not $listen.secure.enabled) -}}
 {{- fail "metrics.listen.auth needs metrics.listen.secure, so that tokens are encrypted" -}}
 {{- end -}}
-loglevel: {{ .log.level }}
-log-format: {{ .log.format | default "" | quote }}
-zap-time-encoding: {{ .log.timeEncoding | default "" | quote }}
+loglevel: {{ $log.level }}
+log-format: {{ $log.format | default "" | quote }}
+zap-time-encoding: {{ $log.timeEncoding | default "" | quote }}
+tls-min-version: {{ (.values.tls).minVersion | default $tls.minVersion | quote }}
+tls-ciphers: {{ (.values.tls).ciphers | default $tls.ciphers | quote }}
+tls-curve-preferences: {{ (.values.tls).curvePreferences | default $tls.curvePreferences | join "," | quote }}
 metrics-addr: ":{{ int $listen.port }}"
 {{- if $listen.secure.enabled }}
 metrics-secure: true
@@ -141,7 +151,7 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{/* Gives the webhook, the certcontroller, the restarter or the monitor its probes and the shared flags. */}}
 {{- define "coffer.addHealthPort" -}}
 {{- $ready := .values.readinessProbe -}}
-{{- $_ := merge .flags (include "coffer.processFlags" .values | fromYaml) (dict "healthz-addr" (print ($ready.address | default "") ":" (int $ready.port))) -}}
+{{- $_ := merge .flags (include "coffer.processFlags" . | fromYaml) (dict "healthz-addr" (print ($ready.address | default "") ":" (int $ready.port))) -}}
 {{- $_ := merge . (dict "ports" (dict "ready" $ready.port) "probes" (include "coffer.probes" (list .values "ready") | fromYaml)) -}}
 {{- end -}}
 

@@ -68,7 +68,7 @@ some sections reach a manifest whole.
 {{- $values := first . -}}
 {{- $defaults := last . -}}
 {{- /* A null removes the defaults of these, and within them. */ -}}
-{{- $removable := list "securityContext" "podSecurityContext" "nodeSelector" "httpGet" "duration" "interval" "scrapeTimeout" -}}
+{{- $removable := list "securityContext" "podSecurityContext" "nodeSelector" "httpGet" "duration" "interval" "scrapeTimeout" "lifecycle" -}}
 {{- range $name, $value := $values -}}
 {{- if kindIs "invalid" $value -}}
 {{- /* As with ESO, a null `ingress` allows nothing. */ -}}

@@ -30,6 +30,9 @@ kind: PodDisruptionBudget
 {{ include "coffer.metadata" (list . (dict "name" $budget.nameOverride "ending" "-pdb")) }}
 spec:
   {{- pick $budget (hasKey $budget "maxUnavailable" | ternary "maxUnavailable" "minAvailable") | toYaml | nindent 2 }}
+  {{- with $budget.unhealthyPodEvictionPolicy }}
+  unhealthyPodEvictionPolicy: {{ . }}
+  {{- end }}
   selector:
     matchLabels: {{- include "coffer.selector" . | nindent 6 }}
 {{- end }}

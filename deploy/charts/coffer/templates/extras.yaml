@@ -5,7 +5,7 @@
 ---
 apiVersion: v1
 kind: ConfigMap
-{{ include "coffer.metadata" (list (dict "root" $ "values" dict "suffix" "") (dict "ending" "-dashboard" "labels" $labels "annotations" .annotations)) }}
+{{ include "coffer.metadata" (list (dict "root" $ "values" dict "suffix" "") (dict "ending" "-dashboard" "namespace" .namespace "labels" $labels "annotations" .annotations)) }}
 data:
   coffer.json: | {{- $.Files.Get "files/dashboard.json" | trim | nindent 4 }}
 {{- end -}}

@@ -6,7 +6,7 @@
 {{- $extra := $v.extraArgs | default dict -}}
 {{- $rotates := include "coffer.rotates" . -}}
 {{- /* ESO takes no Lease by default, so a role that was written for it may not allow one. */ -}}
-{{- $elect := kindIs "bool" $v.leaderElect | ternary $v.leaderElect (or $v.rbac.create $v.restarts.enabled $rotates | empty | not) -}}
+{{- $elect := kindIs "bool" $v.leaderElect | ternary $v.leaderElect (or (and $v.rbac.create $v.rbac.leaderElection.create) $v.restarts.enabled $rotates | empty | not) -}}
 
 {{- if $v.createOperator -}}
 {{- if and $scope (not $v.scopedRBAC) (or $v.processClusterStore $v.processClusterExternalSecret $v.processClusterPushSecret) -}}
@@ -31,7 +31,7 @@
 {{- if $v.livenessProbe.enabled }}{{ $_ := set $c.probes "livenessProbe" (omit $live "address" "port") }}{{ end -}}
 {{- if $v.readinessProbe.enabled }}{{ $_ := set $c.probes "readinessProbe" $v.readinessProbe.spec }}{{ end -}}
 
-{{- $flags := merge (include "coffer.processFlags" $v | fromYaml) (dict
+{{- $flags := merge (include "coffer.processFlags" $c | fromYaml) (dict
   "live-addr" (print ($live.address | default "") ":" $port)
   "namespace" $scope
   "controller-class" $v.controllerClass
@@ -111,7 +111,9 @@ data:
 {{- end -}}
 {{- if $v.scopedRBAC }}{{ include "coffer.markerRole" $c }}{{ end -}}
 {{- if or $elect (hasKey $extra "enable-leader-election") -}}
+{{- if $v.rbac.leaderElection.create -}}
 {{- include "coffer.leaseRole" (list $c (get $extra "leader-election-id" | default ($elect | ternary $lease "external-secrets-controller"))) -}}
+{{- end -}}
 {{- else if $rotates -}}
 {{- /* Without an election, `coffer rotate` finds the operator by a Lease of its own. */ -}}
 {{- $leases := dict "apiGroups" (list "coordination.k8s.io") "resources" (list "leases") "verbs" (list "create" "patch" "delete") -}}

@@ -39,8 +39,8 @@ data:
   ignore-equal.txt: |
     {{- $root := trimSuffix "/" $v.etcdPrefix }}
     {{- range $ending := list "-auth-delegator" "-cert-controller" "-cert-controller-auth-delegator" "-controller" "-edit" "-key-agent"
-      "-key-manager" "-monitor" "-monitor-auth-delegator" "-servicebindings" "-sync" "-sync-replicator" "-view"
-      "-webhook-auth-delegator" }}
+      "-key-manager" "-monitor" "-monitor-auth-delegator" "-platform-admin" "-servicebindings" "-sync" "-sync-replicator"
+      "-view" "-webhook-auth-delegator" }}
     {{- range list "clusterroles" "clusterrolebindings" }}
     {{ $root }}/{{ . }}/{{ include "coffer.name" (list (dict "root" $ "suffix" "") $ending) }}
     {{- end }}

@@ -3,34 +3,42 @@
 {{- $v := .Values -}}
 {{- if $v.rbac.create -}}
 {{- $c := dict "root" . "values" dict "suffix" "" -}}
-{{- $kinds := list "externalsecrets" "secretstores" -}}
-{{- range $kind, $on := dict "clustersecretstores" $v.processClusterStore "pushsecrets" $v.processPushSecret "clusterpushsecrets" $v.processClusterPushSecret -}}
-{{- if $on }}{{ $kinds = append $kinds $kind }}{{ end -}}
-{{- end -}}
-{{- /* An STSSessionToken can hand out the operator's own AWS identity. */ -}}
-{{- $generators := append (without (include "coffer.generators" . | fromJsonArray) "stssessiontokens") "generatorstates" -}}
 {{- $read := list "get" "list" "watch" -}}
+{{- $write := list "create" "update" "patch" "delete" "deletecollection" -}}
+{{- $requests := compact (list "externalsecrets" ($v.processPushSecret | ternary "pushsecrets" "")) -}}
+{{- $platform := list "secretstores" -}}
+{{- range $kind, $on := dict "clustersecretstores" $v.processClusterStore "clusterexternalsecrets" $v.processClusterExternalSecret "clusterpushsecrets" $v.processClusterPushSecret -}}
+{{- if $on }}{{ $platform = append $platform $kind }}{{ end -}}
+{{- end -}}
+{{- $generators := include "coffer.generators" . | fromJsonArray -}}
+{{- $own := list "accesskeys" "databaselogins" "httpcredentials" -}}
 
-{{- range $role, $verbs := dict "view" $read "edit" (list "create" "update" "patch" "delete" "deletecollection") -}}
+{{- /* A store or generator can use the operator's identity, so no built-in role may write one. Only the operator writes a Rotation. */ -}}
+{{- $roles := dict
+  "view" (list
+    (list "external-secrets.io" (concat $requests (without $platform "clusterexternalsecrets")) $read)
+    (list "generators.external-secrets.io" (append $generators "generatorstates") $read)
+    (list "generators.coffer.dev" $own $read)
+    (list "coffer.dev" (list "rotations") $read))
+  "edit" (list (list "external-secrets.io" $requests $write))
+  "platform-admin" (list
+    (list "external-secrets.io" $platform (concat $read $write))
+    (list "generators.external-secrets.io" $generators (concat $read $write))
+    (list "generators.external-secrets.io" (list "generatorstates") (concat $read (list "patch" "delete")))
+    (list "generators.coffer.dev" $own (concat $read $write))) -}}
+{{- range $role, $grants := $roles -}}
 {{- $labels := dict -}}
 {{- range $into, $on := dict "view" (and $v.rbac.aggregateToView (eq $role "view")) "edit" $v.rbac.aggregateToEdit "admin" $v.rbac.aggregateToAdmin -}}
-{{- if $on }}{{ $_ := set $labels (print "rbac.authorization.k8s.io/aggregate-to-" $into) "true" }}{{ end -}}
+{{- if and $on (ne $role "platform-admin") }}{{ $_ := set $labels (print "rbac.authorization.k8s.io/aggregate-to-" $into) "true" }}{{ end -}}
 {{- end -}}
-{{- $rules := list
-  (dict "apiGroups" (list "external-secrets.io") "resources" $kinds "verbs" $verbs)
-  (dict "apiGroups" (list "generators.external-secrets.io") "resources" $generators "verbs" $verbs)
-  (dict "apiGroups" (list "generators.coffer.dev") "resources" (list "accesskeys" "databaselogins" "httpcredentials") "verbs" $verbs) -}}
-{{- /* Only the operator writes a Rotation. */ -}}
-{{- if eq $role "view" -}}
-{{- $rules = append $rules (dict "apiGroups" (list "coffer.dev") "resources" (list "rotations") "verbs" $read) -}}
-{{- end -}}
+{{- $rules := list -}}
+{{- range $grants }}{{ $rules = append $rules (dict "apiGroups" (slice . 0 1) "resources" (index . 1) "verbs" (last .)) }}{{ end -}}
 {{- include "coffer.role" (list $c (dict "ending" (print "-" $role) "unbound" true "labels" $labels "rules" $rules
   "cluster" (not $v.scopedRBAC) "namespace" ($v.scopedNamespace | default $.Release.Namespace))) -}}
 {{- end -}}
 
 {{- if $v.rbac.servicebindings.create -}}
-{{- $bound := compact (list "externalsecrets" ($v.processPushSecret | ternary "pushsecrets" "")) -}}
-{{- $rules := list (dict "apiGroups" (list "external-secrets.io") "resources" $bound "verbs" $read) -}}
+{{- $rules := list (dict "apiGroups" (list "external-secrets.io") "resources" $requests "verbs" $read) -}}
 {{- include "coffer.role" (list $c (dict "ending" "-servicebindings" "unbound" true "cluster" true "rules" $rules
   "labels" (dict "servicebinding.io/controller" "true"))) -}}
 {{- end -}}

@@ -13,6 +13,13 @@
 {{- $items := list -}}
 {{- range list "ca.crt" "tls.crt" "tls.key" }}{{ $items = append $items (dict "key" . "path" .) }}{{ end -}}
 {{- $_ := set $c "mounts" (list (dict "name" "certs" "path" $v.certDir "source" (dict "secret" (dict "secretName" $name "items" $items)))) -}}
+{{- $hooks := dict -}}
+{{- range $event, $hook := $v.lifecycle -}}
+{{- /* A hook has one action, and Helm merges the default one into that of the values. */ -}}
+{{- if or (omit $hook "sleep") (semverCompare "<1.30.0-0" $.Capabilities.KubeVersion.Version) }}{{ $hook = omit $hook "sleep" }}{{ end -}}
+{{- if $hook }}{{ $_ := set $hooks $event $hook }}{{ end -}}
+{{- end -}}
+{{- $_ := set $c "lifecycle" $hooks -}}
 {{- include "coffer.workload" $c -}}
 {{- if $v.service.enabled }}{{ include "coffer.service" (list $c (dict "target" "webhook" "service" $v.service)) }}{{ end -}}
 {{- if and .Values.rbac.create $v.metrics.listen.auth.enabled }}{{ include "coffer.authDelegator" $c }}{{ end -}}

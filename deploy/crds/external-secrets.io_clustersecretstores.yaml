@@ -117,6 +117,85 @@ spec:
                       authSecretRef:
                         description: Credentials of an auth method.
                         properties:
+                          jwtAuth:
+                            description: A JWT for an OAuth 2.0 auth method. Takes
+                              precedence, and excludes `kubernetesAuth`.
+                            properties:
+                              accessID:
+                                description: The access ID.
+                                minLength: 1
+                                type: string
+                              expirationSeconds:
+                                description: The lifetime of that token. Defaults
+                                  to 600.
+                                format: int64
+                                minimum: 600
+                                type: integer
+                              secretRef:
+                                description: A stored JWT. `key` defaults to `token`.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              serviceAccountRef:
+                                description: The ServiceAccount whose token is sent.
+                                  It needs `audiences`.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                            required:
+                            - accessID
+                            type: object
+                            x-kubernetes-validations:
+                            - message: exactly one of secretRef or serviceAccountRef
+                                must be set
+                              rule: has(self.secretRef) != has(self.serviceAccountRef)
+                            - message: secretRef.name must be nonempty
+                              rule: '!has(self.secretRef) || (has(self.secretRef.name)
+                                && size(self.secretRef.name) > 0)'
+                            - message: serviceAccountRef.name must be nonempty
+                              rule: '!has(self.serviceAccountRef) || (has(self.serviceAccountRef.name)
+                                && size(self.serviceAccountRef.name) > 0)'
+                            - message: serviceAccountRef.audiences must be set to
+                                the Akeyless auth method audience
+                              rule: '!has(self.serviceAccountRef) || (has(self.serviceAccountRef.audiences)
+                                && size(self.serviceAccountRef.audiences) > 0)'
+                            - message: expirationSeconds only applies to serviceAccountRef
+                              rule: '!has(self.expirationSeconds) || has(self.serviceAccountRef)'
                           kubernetesAuth:
                             description: A Kubernetes token. Takes precedence.
                             properties:
@@ -201,8 +280,8 @@ spec:
                                     type: string
                                 type: object
                               accessType:
-                                description: '`api_key`, `aws_iam`, `azure_ad` or
-                                  `gcp`.'
+                                description: '`api_key`, `jwt`, `aws_iam`, `azure_ad`
+                                  or `gcp`.'
                                 properties:
                                   key:
                                     description: The key in the Secret.
@@ -224,7 +303,8 @@ spec:
                                     type: string
                                 type: object
                               accessTypeParam:
-                                description: The access key, Azure ID or GCP audience.
+                                description: The access key, JWT, Azure ID or GCP
+                                  audience.
                                 properties:
                                   key:
                                     description: The key in the Secret.
@@ -689,11 +769,79 @@ spec:
                       auth:
                         description: Credentials for Keystone.
                         properties:
-                          password:
-                            description: The password.
+                          applicationCredentialID:
+                            description: The ID of an application credential. Set
+                              exactly one field.
+                            maxProperties: 1
+                            minProperties: 1
                             properties:
                               secretRef:
-                                description: The password, stored in a Secret.
+                                description: The value, stored in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              value:
+                                description: The value itself.
+                                minLength: 1
+                                type: string
+                            type: object
+                          applicationCredentialSecret:
+                            description: The secret of the application credential.
+                            properties:
+                              secretRef:
+                                description: The value, stored in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - secretRef
+                            type: object
+                          authType:
+                            default: password
+                            description: The login method.
+                            enum:
+                            - password
+                            - applicationCredential
+                            type: string
+                          password:
+                            description: The user's password.
+                            properties:
+                              secretRef:
+                                description: The value, stored in a Secret.
                                 properties:
                                   key:
                                     description: The key in the Secret.
@@ -723,7 +871,7 @@ spec:
                             minProperties: 1
                             properties:
                               secretRef:
-                                description: The name, stored in a Secret.
+                                description: The value, stored in a Secret.
                                 properties:
                                   key:
                                     description: The key in the Secret.
@@ -745,13 +893,27 @@ spec:
                                     type: string
                                 type: object
                               value:
-                                description: The name itself.
+                                description: The value itself.
+                                minLength: 1
                                 type: string
                             type: object
-                        required:
-                        - password
-                        - username
                         type: object
+                        x-kubernetes-validations:
+                        - message: password auth requires both username and password
+                          rule: (has(self.authType) && self.authType == 'applicationCredential')
+                            || (has(self.username) && has(self.password))
+                        - message: applicationCredential auth requires both applicationCredentialID
+                            and applicationCredentialSecret
+                          rule: self.authType != 'applicationCredential' || (has(self.applicationCredentialID)
+                            && has(self.applicationCredentialSecret))
+                        - message: password auth should not include applicationCredential
+                            fields
+                          rule: (has(self.authType) && self.authType == 'applicationCredential')
+                            || (!has(self.applicationCredentialID) && !has(self.applicationCredentialSecret))
+                        - message: applicationCredential auth should not include password
+                            fields
+                          rule: self.authType != 'applicationCredential' || (!has(self.username)
+                            && !has(self.password))
                       authURL:
                         description: The URL of Keystone.
                         type: string
@@ -762,7 +924,8 @@ spec:
                         description: The region. Defaults to the first.
                         type: string
                       tenantName:
-                        description: The project.
+                        description: The project. An application credential implies
+                          it.
                         type: string
                     required:
                     - auth
@@ -936,7 +1099,8 @@ spec:
                             description: Whether the server returns passwords.
                             type: boolean
                           retrievalType:
-                            description: '`SECRET`, or else managed accounts.'
+                            description: '`SECRET`, `MANAGED_ACCOUNT` (the default)
+                              or `ALL`.'
                             type: string
                           separator:
                             description: Separates a key's parts. Defaults to `/`.
@@ -1318,6 +1482,51 @@ spec:
                             - apiKeyRef
                             - userRef
                             type: object
+                          azure:
+                            description: Logs in with an Azure identity.
+                            properties:
+                              account:
+                                description: The organization account.
+                                type: string
+                              clientId:
+                                description: Selects a user-assigned managed identity
+                                  of the operator.
+                                type: string
+                              hostId:
+                                description: The host.
+                                type: string
+                              serviceAccountRef:
+                                description: Sends a token of this ServiceAccount
+                                  instead of one of a managed identity.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              serviceID:
+                                description: ID of the Azure authenticator.
+                                type: string
+                            required:
+                            - account
+                            - hostId
+                            - serviceID
+                            type: object
                           cert:
                             description: Logs in with a client certificate.
                             properties:
@@ -1379,6 +1588,149 @@ spec:
                             - account
                             - clientCertRef
                             - clientKeyRef
+                            - serviceID
+                            type: object
+                          gcp:
+                            description: Logs in with a Google Cloud identity.
+                            properties:
+                              account:
+                                description: The organization account.
+                                type: string
+                              hostId:
+                                description: The host, which becomes part of the token's
+                                  audience.
+                                type: string
+                              secretRef:
+                                description: A stored ID token. Defaults to one of
+                                  the operator's instance.
+                                properties:
+                                  jwt:
+                                    description: The token.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                required:
+                                - jwt
+                                type: object
+                              serviceID:
+                                description: Has no effect, because Conjur has only
+                                  one such authenticator.
+                                type: string
+                            required:
+                            - account
+                            - hostId
+                            type: object
+                          iam:
+                            description: Logs in with an AWS identity.
+                            properties:
+                              account:
+                                description: The organization account.
+                                type: string
+                              hostId:
+                                description: The host, whose ID ends with the AWS
+                                  account and role.
+                                type: string
+                              insecure:
+                                description: Allows an HTTP `url`, although whoever
+                                  reads the signed request can log in with it.
+                                type: boolean
+                              secretRef:
+                                description: A stored access key. Defaults to the
+                                  operator's credentials.
+                                properties:
+                                  accessKeyIDSecretRef:
+                                    description: The access key ID.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  secretAccessKeySecretRef:
+                                    description: The secret access key.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  sessionTokenSecretRef:
+                                    description: The session token of temporary credentials.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                required:
+                                - accessKeyIDSecretRef
+                                - secretAccessKeySecretRef
+                                type: object
+                              serviceID:
+                                description: ID of the AWS authenticator.
+                                type: string
+                            required:
+                            - account
+                            - hostId
                             - serviceID
                             type: object
                           jwt:
@@ -1972,7 +2324,8 @@ spec:
                         description: The server's address.
                         type: string
                       vault:
-                        description: The vault's name or UUID.
+                        description: The vault's name or UUID. Without it, each key
+                          starts with its vault.
                         type: string
                     required:
                     - auth
@@ -3178,14 +3531,13 @@ spec:
                             type: string
                         type: object
                       folderID:
-                        description: The shared folder for pushed records.
+                        description: The shared folder in which pushes create records.
                         type: string
                       getByTitleFallback:
                         description: Looks up a key by title if no UID matches.
                         type: boolean
                     required:
                     - authRef
-                    - folderID
                     type: object
                   kubernetes:
                     description: Reads and writes Secrets in a namespace of this or
@@ -3438,6 +3790,7 @@ spec:
                                 description: ID of the Nebius service account that
                                   trusts it.
                                 minLength: 1
+                                pattern: ^serviceaccount-[a-z][a-z0-9]{2}
                                 type: string
                               serviceAccountRef:
                                 description: The ServiceAccount to request a token
@@ -3560,7 +3913,7 @@ spec:
                     properties:
                       apiHost:
                         default: https://public.onboardbase.com/api/v1/
-                        description: 'Ignored: the public API is always used.'
+                        description: The HTTPS address of the API.
                         type: string
                       auth:
                         description: Credentials for the API.
@@ -3750,7 +4103,7 @@ spec:
                       rule: '[has(self.vault),has(self.environment)].filter(x,x==true).size()
                         <= 1'
                   openBao:
-                    description: Reads secrets from a KV engine of OpenBao.
+                    description: Reads and writes secrets in a KV engine of OpenBao.
                     properties:
                       auth:
                         description: How to log in. Omit it when a proxy adds the
@@ -3830,6 +4183,7 @@ spec:
                                 type: string
                               role:
                                 description: The OpenBao role.
+                                minLength: 1
                                 type: string
                               secretRef:
                                 description: A stored ServiceAccount token. The key
@@ -3992,6 +4346,14 @@ spec:
                         - name
                         - type
                         type: object
+                      headers:
+                        additionalProperties:
+                          type: string
+                        description: Extra headers for every request, except `X-Vault-*`.
+                        type: object
+                        x-kubernetes-validations:
+                        - message: X-Vault-* headers are not allowed
+                          rule: self.all(key, !key.lowerAscii().startsWith('x-vault-'))
                       namespace:
                         description: The OpenBao namespace that holds the secrets.
                         type: string
@@ -4701,6 +5063,10 @@ spec:
                         - name
                         - type
                         type: object
+                      disableSiteIDValidation:
+                        description: Makes 0 the default site, which only some servers
+                          accept.
+                        type: boolean
                       domain:
                         description: The user's domain.
                         type: string
@@ -4740,6 +5106,11 @@ spec:
                       serverURL:
                         description: The address of the server or platform.
                         type: string
+                      siteId:
+                        description: The site of new secrets, unless a push's metadata
+                          names one. Defaults to 1.
+                        minimum: 1
+                        type: integer
                       token:
                         description: An access token, used instead of a login.
                         properties:
@@ -5878,6 +6249,45 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
+                          workloadIdentity:
+                            description: Exchanges the token of a ServiceAccount.
+                            properties:
+                              iamServiceAccountID:
+                                description: The ID of the Yandex Cloud service account.
+                                minLength: 1
+                                type: string
+                              serviceAccountRef:
+                                description: The ServiceAccount. It needs the `audiences`
+                                  of the federation.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              tokenExchangeEndpoint:
+                                description: '`HOST:PORT` of the token service. Defaults
+                                  to `auth.yandex.cloud:443`.'
+                                type: string
+                            required:
+                            - iamServiceAccountID
+                            - serviceAccountRef
+                            type: object
                         type: object
                       caProvider:
                         description: The CA that verifies the API.
@@ -5956,6 +6366,45 @@ spec:
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
+                            type: object
+                          workloadIdentity:
+                            description: Exchanges the token of a ServiceAccount.
+                            properties:
+                              iamServiceAccountID:
+                                description: The ID of the Yandex Cloud service account.
+                                minLength: 1
+                                type: string
+                              serviceAccountRef:
+                                description: The ServiceAccount. It needs the `audiences`
+                                  of the federation.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              tokenExchangeEndpoint:
+                                description: '`HOST:PORT` of the token service. Defaults
+                                  to `auth.yandex.cloud:443`.'
+                                type: string
+                            required:
+                            - iamServiceAccountID
+                            - serviceAccountRef
                             type: object
                         type: object
                       caProvider:
@@ -6057,6 +6506,11 @@ spec:
                   - status
                   - type
                   type: object
+                type: array
+              fineCapabilities:
+                description: What the store can do, such as GetSecret and PushSecret.
+                items:
+                  type: string
                 type: array
             type: object
         type: object

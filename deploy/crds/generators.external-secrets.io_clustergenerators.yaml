@@ -1027,6 +1027,28 @@ spec:
                       appID:
                         description: ID of the app.
                         type: string
+                      appIDRef:
+                        description: ID of the app in a Secret, instead of `appID`.
+                        properties:
+                          key:
+                            description: The key in the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Its namespace, in a ClusterSecretStore.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        type: object
                       auth:
                         description: Credentials of the app.
                         properties:
@@ -1064,6 +1086,29 @@ spec:
                       installID:
                         description: ID of the app's installation.
                         type: string
+                      installIDRef:
+                        description: ID of the installation in a Secret, instead of
+                          `installID`.
+                        properties:
+                          key:
+                            description: The key in the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Its namespace, in a ClusterSecretStore.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        type: object
                       permissions:
                         additionalProperties:
                           type: string
@@ -1078,10 +1123,17 @@ spec:
                         description: The API's URL. Defaults to `https://api.github.com`.
                         type: string
                     required:
-                    - appID
                     - auth
-                    - installID
                     type: object
+                    x-kubernetes-validations:
+                    - message: exactly one of the fields in [appID appIDRef] must
+                        be set
+                      rule: '[has(self.appID),has(self.appIDRef)].filter(x,x==true).size()
+                        == 1'
+                    - message: exactly one of the fields in [installID installIDRef]
+                        must be set
+                      rule: '[has(self.installID),has(self.installIDRef)].filter(x,x==true).size()
+                        == 1'
                   gitlabDeployTokenSpec:
                     description: Creates a GitLab deploy token and revokes it after
                       use.

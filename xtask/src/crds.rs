@@ -8,17 +8,6 @@ use serde_json::Value as Json;
 /// The group of the generators that upstream lacks.
 const OWN_GROUP: &str = "coffer.dev";
 
-/// The fields that ESO has added since 2.9. They are compared only if upstream has them.
-const LATER_FIELDS: [&str; 7] = [
-    ".doppler.host",
-    ".github.secretType",
-    ".kubernetesAuthCredentials.serviceAccountRef",
-    ".nebiusmysterybox.auth.workloadIdentity",
-    ".openBao.auth.kubernetes",
-    ".prefix",
-    ".suffix",
-];
-
 /// Schema keywords that must be equal.
 const KEYWORDS: [&str; 14] = [
     "type",
@@ -48,7 +37,7 @@ pub(crate) fn compare(path: &str) -> anyhow::Result<()> {
     let text = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
     let upstream: Json = serde_json::from_slice(&text).with_context(|| format!("{path} is not JSON"))?;
     let upstream = upstream["items"].as_array().with_context(|| format!("{path} has no items"))?;
-    let ours = std::fs::read_to_string(crate::peers::root().join("crates/operator/src/crd/generated.jsonl"))?;
+    let ours = std::fs::read_to_string(crate::peers::root().join("crates/resolver/src/fields/crds.jsonl"))?;
     let mut comparison = Comparison::default();
     let ours = ours.lines().map(serde_json::from_str).collect::<Result<Vec<Json>, _>>()?;
     let (own, mut shared): (Vec<_>, Vec<_>) = ours
@@ -128,7 +117,6 @@ impl Comparison {
         for (step, ours) in children(ours) {
             match theirs.remove(&step) {
                 Some(theirs) => self.schema(&format!("{path}{step}"), ours, theirs),
-                None if LATER_FIELDS.iter().any(|field| format!("{path}{step}").ends_with(field)) => {}
                 None => self.differences.push(format!("{path}{step}: not in upstream")),
             }
         }

@@ -39,7 +39,6 @@ use crate::api::kinds::Kinds;
 use crate::context::caches::Caches;
 use crate::context::reliant::ReliantObjects;
 use crate::context::view::{Settings, View};
-use crate::crd::field_holds::FieldHolds;
 use crate::crd::unknown_fields::UnknownFields;
 use crate::credential::holders::Rotations;
 use crate::store;
@@ -209,8 +208,6 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>, rol
     resolver.pod_token = true;
     resolver.is_read_only = role == Role::Command;
     resolver.trusted_namespaces = config.trusted_namespaces.clone();
-    let field_holds = Arc::new(FieldHolds::new(api.clone(), config.clock.clone()));
-    resolver.store_guard = Some(field_holds.clone());
 
     // Collect the settings of the controllers. An empty `config.namespace` means that the operator serves all
     // namespaces.
@@ -245,6 +242,7 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>, rol
 
     let caches = Arc::new(Caches::default());
     let resolver = Resolver::new(resolver, caches.clone());
+    let field_holds = resolver.connections.field_holds.clone();
     View {
         api,
         clock: config.clock.clone(),

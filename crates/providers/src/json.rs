@@ -75,8 +75,36 @@ pub fn canonical(text: &str, html: bool) -> Option<String> {
 
 /// Whether two JSON values are equal once their numbers are rounded to a float64, as a service may store them.
 pub(crate) fn is_same_when_rounded(one: &str, other: &str) -> bool {
-    let rounded = |text| encode(text, Numbers::Float, false);
     rounded(one).is_some_and(|one| Some(one) == rounded(other))
+}
+
+/// Whether a service that stores numbers as float64 would return another number for one in the JSON value `text`.
+/// That is assumed for a value that is nested too deeply to check.
+pub(crate) fn loses_digits(text: &str) -> bool {
+    let digits = |number: &str| {
+        let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+        mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
+    };
+    if text.trim_start().starts_with(['{', '[']) && rounded(text).is_none() {
+        return true;
+    }
+    let mut pending = vec![text.trim()];
+    while let Some(value) = pending.pop() {
+        match value.as_bytes().first() {
+            Some(b'{') => pending.extend(members(value).into_iter().flatten().map(|(_, it)| it.get())),
+            Some(b'[') => pending.extend(items(value).into_iter().flatten().map(RawValue::get)),
+            Some(b'-' | b'0'..=b'9') if rounded(value).is_none_or(|it| digits(&it) != digits(value)) => {
+                return true;
+            }
+            _ => {}
+        }
+    }
+    false
+}
+
+/// The JSON value `text` as a service returns it that stores numbers as float64.
+pub(crate) fn rounded(text: &str) -> Option<String> {
+    encode(text, Numbers::Float, false)
 }
 
 fn encode(text: &str, numbers: Numbers, html: bool) -> Option<String> {

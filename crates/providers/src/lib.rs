@@ -22,6 +22,7 @@
 
 pub mod budget;
 pub mod catalog;
+mod cel_rules;
 pub mod client;
 pub mod contract;
 pub mod credentials;

@@ -26,6 +26,7 @@ pub mod bookkeeping;
 pub mod compare;
 mod error;
 pub mod fetch;
+pub mod fields;
 pub mod login_keys;
 mod lookup;
 pub mod managed;

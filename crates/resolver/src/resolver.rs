@@ -9,9 +9,9 @@ use coffer_template::Engine;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
+use crate::stores::Connections;
 use crate::stores::access::Credentials;
 use crate::stores::reads::Reads;
-use crate::stores::{Connections, StoreGuard};
 use crate::{Lookup, TrustedNamespaces};
 
 /// The settings of a [`Resolver`].
@@ -41,8 +41,6 @@ pub struct Config {
     pub trusted_namespaces: TrustedNamespaces,
     /// Whether nothing may change in a store: no write is sent, and no read that could issue a credential.
     pub is_read_only: bool,
-    /// Runs before each login to a store, and whenever a writer is obtained.
-    pub store_guard: Option<Arc<dyn StoreGuard>>,
 }
 
 impl Config {
@@ -62,7 +60,6 @@ impl Config {
             pod_token: false,
             trusted_namespaces: TrustedNamespaces::default(),
             is_read_only: true,
-            store_guard: None,
         }
     }
 }

@@ -68,7 +68,7 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "crds PATH",
         method: "ESO's schemas, without the `conditions` of a ClusterGenerator",
         package: None,
-        paths: &["crates/operator/src/crd/generated.jsonl", "deploy/crds"],
+        paths: &["crates/resolver/src/fields/crds.jsonl", "deploy/crds"],
     },
     Suite {
         arguments: "delivery",
@@ -260,13 +260,13 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "vault",
         method: "Vault 2.0.1, with OpenLDAP and moto",
         package: Some("coffer-providers"),
-        paths: &["crates/operator/src/crd/generated.jsonl", "crates/providers/tests"],
+        paths: &["crates/resolver/src/fields/crds.jsonl", "crates/providers/tests"],
     },
     Suite {
         arguments: "witnesses",
         method: "Barbican 23, goiardi 0.11.10, and twelve vendors' SDKs on the mocks",
         package: Some("coffer-providers"),
-        paths: &["crates/operator/src/crd/generated.jsonl", "peers", "crates/providers/tests"],
+        paths: &["crates/resolver/src/fields/crds.jsonl", "peers", "crates/providers/tests"],
     },
 ];
 

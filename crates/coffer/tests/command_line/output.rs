@@ -125,7 +125,7 @@ fn providers_are_listed_without_a_cluster() {
         list("table").lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     for row in [
         "github available push a mock; never run against the real service",
-        "openBao available read, find the real server",
+        "openBao available read, find, push the real server",
         "Grafana available generate a mock; never run against the real service",
     ] {
         assert!(rows.iter().any(|found| found == row), "{row}: {rows:#?}");

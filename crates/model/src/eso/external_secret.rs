@@ -250,8 +250,11 @@ impl Manifest {
         Self { api_version: api_version.to_owned(), kind: kind.to_owned() }
     }
 
-    pub fn is_secret(&self) -> bool {
-        self.api_version == "v1" && self.kind == "Secret"
+    /// Returns why this kind may not be a target. Its writer would skip the checks that protect a Secret.
+    pub fn violation(&self) -> Option<&'static str> {
+        (matches!(self.api_version.as_str(), "v1" | "/v1") && self.kind == "Secret").then_some(
+            "spec.target.manifest must not target the core v1 Secret kind: remove spec.target.manifest to sync into a Secret",
+        )
     }
 }
 

@@ -50,10 +50,12 @@ pub struct Namespaces {
 
 /// The result of the last validation.
 #[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Status {
     /// ReadOnly, WriteOnly or ReadWrite.
     pub capabilities: String,
+    /// What the store can do, such as GetSecret and PushSecret.
+    pub fine_capabilities: Vec<String>,
     /// Ready reports whether the store is usable.
     pub conditions: Vec<Condition>,
 }

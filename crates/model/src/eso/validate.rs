@@ -23,8 +23,9 @@ pub fn validate_external_secret(object: &Json) -> Result<(), String> {
     if spec.data.is_empty() && spec.data_from.is_empty() {
         errors.push("either data or dataFrom should be specified".to_owned());
     }
+    errors.extend(target.manifest.as_deref().and_then(Manifest::violation).map(str::to_owned));
     if let Some(template) = &target.template {
-        errors.extend(template.violations(target.manifest.as_deref().is_none_or(Manifest::is_secret)));
+        errors.extend(template.violations(target.manifest.is_none()));
     }
     errors.extend(spec.data_from.iter().flat_map(source_errors).map(str::to_owned));
 

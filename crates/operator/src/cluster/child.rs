@@ -2,6 +2,7 @@
 
 use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::annotations::rotation::ROTATE;
+use coffer_resolver::fields::{ANY, Fields};
 use coffer_types::go::duration;
 use serde_json::{Value as Json, json};
 
@@ -9,7 +10,6 @@ use super::Kind;
 use super::spec::Spec;
 use crate::api::conditions::{Received, SYNCED};
 use crate::api::object::{FORCE_SYNC, Meta, PARENT_FORCE_SYNC, merge_diff};
-use crate::crd::fields::{ANY, Fields};
 use crate::push_record::object::{generates_once, rarely_generates};
 
 /// A cached object of the child kind that has a parent. Of its status, only the readiness is kept,

@@ -13,13 +13,13 @@ use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::{Outcome, Urgency, WorkQueue};
-use coffer_types::names::is_qualified_name;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::child::{self, Child, Readiness};
+use super::namespace_finalizers;
 use super::pace::Pace;
 use super::removal::{self, Existing, Goal, Removal, SELECTORS};
 use super::report::{NAMESPACES_FAILED, Report};
@@ -27,7 +27,7 @@ use super::spec::Spec;
 use super::status::Status;
 use super::{Kind, only_copy};
 use crate::api::denial;
-use crate::api::object::{Meta, kept, merge_diff, retry};
+use crate::api::object::{Meta, merge_diff, retry};
 use crate::context::caches::Stale;
 use crate::context::metrics::KindMetrics;
 use crate::context::schedule;
@@ -35,8 +35,8 @@ use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::context::watches::Watches;
 use crate::generated::Stored;
 
-/// The start of the finalizer that a ClusterExternalSecret puts on its namespaces. The parent's name follows.
-const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
+/// The key in the queue for removing the finalizers of namespaces. No parent has this name.
+const RELEASE_NAMESPACES: &str = "";
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3600);
 
 /// A cached ClusterExternalSecret or ClusterPushSecret.
@@ -100,7 +100,8 @@ impl Controller {
         self.kind.name
     }
 
-    /// Fills the caches. Children and namespaces are watched only once a parent exists.
+    /// Fills the caches. Children and namespaces are watched only once a parent exists, or a namespace has the
+    /// finalizer of one.
     pub(crate) async fn watch(self: Arc<Self>, watches: Watches) {
         // Cancelling this token starts the watches of children and namespaces.
         let needed = watches.stop.child_token();
@@ -112,7 +113,10 @@ impl Controller {
         });
 
         let dependents = async {
-            needed.cancelled().await;
+            tokio::select! {
+                () = needed.cancelled() => {}
+                () = namespace_finalizers::wait_for_any(&self.shared), if self.kind.is_external_secret() => {}
+            }
             let parse = |meta, object: &Json| Child::parse(self.kind, meta, object);
             let name = |plural| format!("{}/{plural}", self.kind.parent.plural);
             let child = &self.kind.child;
@@ -178,6 +182,10 @@ impl Controller {
     }
 
     fn namespace_changed(&self, change: &Change<'_, Meta>) {
+        let is_held = change.new.as_ref().is_some_and(|it| namespace_finalizers::any_in(&it.finalizers));
+        if is_held && self.kind.is_external_secret() {
+            self.queue.add(RELEASE_NAMESPACES.to_owned(), (), Urgency::Fresh);
+        }
         self.enqueue_where(|parent| {
             let mut states = change.old.iter().chain(&change.new);
             parent.spec.as_ref().map_or(true, |(spec, _)| states.any(|namespace| spec.selects(namespace)))
@@ -202,6 +210,9 @@ impl Controller {
     async fn reconcile(&self, name: &str) -> Outcome {
         self.children.wait_synced().await;
         self.namespaces.wait_synced().await;
+        if name == RELEASE_NAMESPACES {
+            return namespace_finalizers::remove_all(&self.shared, &self.namespaces).await;
+        }
         let Some(parent) = self.parents.get(&ObjectKey::new("", name)) else {
             self.pace.lock().forget(name);
             self.metrics.forget(name, "");
@@ -224,7 +235,7 @@ impl Controller {
         result.unwrap_or_else(|error| retry(&self.shared, &parent.meta.reference(&self.kind.parent), &error))
     }
 
-    /// Passes the children of a deleted parent to their successors, deletes the others, and removes the finalizers.
+    /// Passes the children of a deleted parent to their successors, deletes the others, and removes its finalizer.
     /// As in upstream, a ClusterPushSecret leaves the children without a successor to the garbage collector.
     ///
     /// A successor is another parent that wants the same child.
@@ -262,8 +273,6 @@ impl Controller {
                 self.delete_child(removal, &mut report).await;
             }
         }
-        // Remove the parent's finalizer from every namespace.
-        self.hold_namespaces(parent, |_| false, &mut report).await;
 
         // The parent keeps its own finalizer until no step needs a retry.
         if report.retry {
@@ -281,11 +290,6 @@ impl Controller {
     /// Reports an invalid spec and keeps all children.
     async fn reject(&self, parent: &Parent, error: &str) -> Result<Outcome, ApiError> {
         coffer_runtime::queue::Remark::Failed.record();
-        let mut report = Report::default();
-        let finalizer = format!("{NAMESPACE_FINALIZER}{}", parent.meta.name);
-        let keep = |namespace: &Meta| namespace.has_finalizer(&finalizer) && !namespace.is_deleting();
-        self.hold_namespaces(&parent.meta, keep, &mut report).await;
-
         let mut status = (self.kind.decode_status)(&parent.status);
         status.namespaces.failed_namespaces = vec![Failure::new("unknown", error.to_string())];
         if self.kind.is_external_secret() {
@@ -297,7 +301,7 @@ impl Controller {
             recorder.record(&parent.meta.reference(&self.kind.parent), Severity::Warning, reason, message);
             self.write_status(parent, status, reason, message).await?;
         }
-        Ok(if report.retry { Outcome::Retry } else { Outcome::Done })
+        Ok(Outcome::Done)
     }
 
     /// Writes a child into each selected namespace, removes the children that are no longer wanted unless that is
@@ -350,14 +354,6 @@ impl Controller {
             written: &written,
         };
         self.remove_unwanted(meta, goal, children, &mut report).await?;
-        if report.conflict {
-            return Ok(crate::api::object::stale());
-        }
-
-        // Keep the parent's finalizer on exactly the provisioned namespaces. Here too, a conflict means that a cache
-        // was behind, so the reconcile is retried.
-        let provisioned = report.provisioned.clone();
-        self.hold_namespaces(meta, |namespace| provisioned.contains(&namespace.name), &mut report).await;
         if report.conflict {
             return Ok(crate::api::object::stale());
         }
@@ -600,37 +596,6 @@ impl Controller {
         if let Err(error) = result {
             tracing::warn!(name = parent.name, %error, "could not record the namespace selectors");
             report.retry = true;
-        }
-    }
-
-    /// Puts the parent's finalizer on the `wanted` namespaces and removes it from all others.
-    async fn hold_namespaces(&self, parent: &Meta, wanted: impl Fn(&Meta) -> bool, report: &mut Report) {
-        let finalizer = format!("{NAMESPACE_FINALIZER}{}", parent.name);
-        if !self.kind.is_external_secret() || !is_qualified_name(&finalizer).is_empty() {
-            return;
-        }
-
-        let outdated = self.namespaces.select("", |_, namespace| {
-            (namespace.has_finalizer(&finalizer) != wanted(namespace)).then(|| namespace.clone())
-        });
-        let mut may_add = true;
-        for namespace in outdated {
-            let add = wanted(&namespace);
-            if add && !may_add {
-                continue;
-            }
-            match namespace.set_finalizer(&self.shared.api, &NAMESPACES, &finalizer, add).await {
-                Ok(written) => {
-                    if let Some(kept) = written.and_then(|object| kept(&object, |meta, _| meta)) {
-                        self.namespaces.write_through(kept);
-                    }
-                }
-                // The roles of older ESO charts cannot update namespaces, and syncing does not depend on it.
-                Err(error) if add && error.code == 403 => may_add = false,
-                Err(error) if error.is_not_found() => {}
-                error if add => report.record(&namespace.name, "could not add namespace finalizer", error),
-                error => report.record(&namespace.name, "could not remove namespace finalizer", error),
-            }
         }
     }
 

@@ -3,15 +3,14 @@
 //! These are the smaller differences from ESO:
 //!
 //! - A child that cannot be written is retried with backoff. ESO waits for `refreshTime`.
-//! - A namespace that no longer matches a ClusterExternalSecret loses its finalizer, which ESO leaves.
-//! - If the role cannot update namespaces, or the parent's name exceeds 59 characters, the namespace finalizer is
-//!   omitted. In ESO, the namespace fails.
+//! - A ClusterExternalSecret has a finalizer, so that its children can pass to another parent. ESO 3.0 sets none.
 //! - The condition metrics stay current for a failing parent, where ESO's are stale.
 //!
 //! A parent that selects no namespace is Ready, because its namespaces may come later.
 
 mod child;
 mod controller;
+pub(crate) mod namespace_finalizers;
 pub(crate) mod only_copy;
 mod pace;
 pub(crate) mod pending;
@@ -100,8 +99,7 @@ const CLUSTER_PUSH_SECRET: Kind = Kind {
 };
 
 impl Kind {
-    /// Whether this is ClusterExternalSecret. Only that kind uses namespace finalizers and forwards the force-sync
-    /// annotation.
+    /// Whether this is ClusterExternalSecret. Only that kind forwards the force-sync annotation.
     fn is_external_secret(&self) -> bool {
         self.child == EXTERNAL_SECRETS
     }

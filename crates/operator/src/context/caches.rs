@@ -41,6 +41,8 @@ pub(crate) struct Caches {
 pub(crate) struct NamespaceMeta {
     uid: String,
     pub(crate) labels: Arc<Labels>,
+    /// Whether it has the finalizer of a ClusterExternalSecret.
+    pub(crate) has_parent_finalizer: bool,
 }
 
 /// The error for a cache that may lack changes, and so cannot prove that nothing needs a value. It names the
@@ -172,5 +174,7 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
 pub(crate) fn keep_namespace(mut object: Object) -> Option<Kept<NamespaceMeta>> {
     let labels = object.metadata.labels.take().unwrap_or_default();
     let uid = object.metadata.uid.take().unwrap_or_default();
-    wire::keep(object, NamespaceMeta { uid, labels: Arc::new(labels) })
+    let has_parent_finalizer =
+        object.metadata.finalizers.as_deref().is_some_and(crate::cluster::namespace_finalizers::any_in);
+    wire::keep(object, NamespaceMeta { uid, labels: Arc::new(labels), has_parent_finalizer })
 }

@@ -59,6 +59,13 @@ pub(crate) struct Settings {
     pub(crate) generator_gc_grace_period: Duration,
 }
 
+impl Settings {
+    /// Whether `--enable-cluster-store-reconciler` is off.
+    pub(crate) fn ignores_cluster_stores(&self) -> bool {
+        !self.cluster_stores && !self.namespace_hides_cluster_stores
+    }
+}
+
 impl View {
     /// The cached SecretStore or ClusterSecretStore with this key.
     pub(crate) fn store(&self, key: &StoreKey) -> Option<Arc<Store>> {

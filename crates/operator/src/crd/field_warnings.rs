@@ -1,12 +1,12 @@
 //! Finds the unknown fields of each object that is read, and warns about them once.
 
 use coffer_model::Object;
+use coffer_resolver::fields::Fields;
 use coffer_resolver::{CLUSTER_SECRET_STORES, SECRET_STORES};
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
 
-use super::fields::Fields;
 use super::unknown_fields::reference;
 use crate::api::object::Meta;
 use crate::context::view::View;

@@ -3,7 +3,7 @@
 //! They are generated from the typed specs and embedded, so they are the same with any set of provider
 //! features. `deploy/crds` holds them as YAML.
 //!
-//! They have the fields of ESO 2.9 and three of 2.10. Coffer's own kinds, in `generators.coffer.dev` and `coffer.dev`,
+//! They have the fields of ESO 3.0. Coffer's own kinds, in `generators.coffer.dev` and `coffer.dev`,
 //! are optional. An installation keeps each field, enumerated value and served version of an installed CRD, and the
 //! three defaults that ESO 0.16 depends on.
 //!
@@ -11,20 +11,16 @@
 //! `conversionStrategy`, `decodingStrategy` and `metadataPolicy`. Objects stored as v1beta1 remain readable when that
 //! version is not served.
 
-pub(crate) mod field_holds;
 pub(crate) mod field_warnings;
-pub(crate) mod fields;
 #[cfg(all(test, feature = "peers"))]
 mod generate;
 pub(crate) mod unknown_fields;
 mod widen;
 
+use coffer_resolver::fields::CRDS;
 use serde_json::Value as Json;
 
 pub use self::widen::widen;
-
-/// One CRD per line.
-const GENERATED: &str = include_str!("generated.jsonl");
 
 /// Fields that have a default in v1beta1 but not in v1.
 const V1BETA1_DEFAULTS: [(&str, &str); 3] =
@@ -43,7 +39,7 @@ pub fn all_serving_v1beta1() -> Vec<Json> {
 /// Yields the CRDs of [`all`], or with `serve_v1beta1` those of [`all_serving_v1beta1`]. They are decoded one at a
 /// time, because together they take several megabytes.
 pub fn each(serve_v1beta1: bool) -> impl Iterator<Item = Json> {
-    GENERATED.lines().map(move |line| {
+    CRDS.lines().map(move |line| {
         let mut crd: Json = serde_json::from_str(line).expect("generated CRDs are JSON");
         if serve_v1beta1
             && let Some([v1, v1beta1]) = crd["spec"]["versions"].as_array_mut().map(Vec::as_mut_slice)

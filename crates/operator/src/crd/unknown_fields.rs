@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coffer_model::{Object, ObjectRef};
+use coffer_resolver::fields::FieldHolds;
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Recorder;
 use parking_lot::Mutex;
-
-use super::field_holds::FieldHolds;
 
 /// The unknown fields of each object that has been read.
 pub(crate) struct UnknownFields {

@@ -8,7 +8,7 @@
 //! | ClusterExternalSecret | `externalsecrets.external-secrets.io/clusterexternalsecret-cleanup` | No |
 //! | ClusterPushSecret with `deletionPolicy: Delete` or a value that is generated once | `externalsecrets.external-secrets.io/coffer-succession` | No, nor does 2.9 |
 //! | Store of a PushSecret with `deletionPolicy: Delete` | `secretstore.externalsecrets.io/finalizer` | No |
-//! | Namespace | `externalsecrets.external-secrets.io/ces-NAME` | No |
+//! | Namespace, from Coffer 0.2 or ESO 2 | `externalsecrets.external-secrets.io/ces-NAME` | No |
 //!
 //! The Secret `STATE.credential` has `coffer.dev/saved-credential`, which no version of ESO removes. Both commands
 //! treat it with Coffer's other Secrets.

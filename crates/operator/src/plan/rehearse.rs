@@ -153,9 +153,7 @@ impl<'a> Rehearsal<'a> {
         let sources =
             view.resolver.template_sources(&object.key.namespace, template).await.map_err(unknown)?;
         if let Some(template) = &spec.target.template {
-            template
-                .check(spec.target.manifest.as_ref().is_none_or(|kind| kind.is_secret()))
-                .map_err(unsupported)?;
+            template.check(spec.target.manifest.is_none()).map_err(unsupported)?;
             check_syntax(template, &view.resolver.engine.with_meter(&Meter::default()), &sources)
                 .map_err(unknown)?;
         }

@@ -174,6 +174,11 @@ impl Controller {
             return Ok(Outcome::Done);
         };
 
+        // Another operator may serve it, so its status and its finalizer stay as they are.
+        if self.shared.settings.ignores_cluster_stores() && cached.uses_cluster_stores() {
+            return Ok(Outcome::Done);
+        }
+
         let started = self.shared.clock.monotonic();
         for condition in &cached.status.conditions {
             self.metrics.condition(&key.name, &key.namespace, condition);

@@ -255,6 +255,7 @@ impl<'a> Observer<'a> {
         secret: Arc<SourceSecret>,
     ) -> Result<Target, Error> {
         let object = &self.stores.object;
+        remote.check_property(entry)?;
         let location = remote.locate(entry).await?;
 
         // Others change the version of a Kubernetes Secret with each of their own keys.

@@ -91,6 +91,11 @@ impl Remote {
         })
     }
 
+    /// Fails if this store would ignore the property of `entry`.
+    pub(super) fn check_property(&self, entry: &Entry) -> Result<(), Error> {
+        Ok(self.writer.check_property(&destination(entry).remote.property)?)
+    }
+
     /// The address to which this store leads `entry`.
     pub(super) async fn locate(&self, entry: &Entry) -> Result<Location, Error> {
         self.check()?;

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coffer_model::Object;
 use coffer_model::eso::API_VERSION;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
 use coffer_providers::client::ignored_variables;
-use coffer_providers::contract::{Author, Capabilities, Maintenance, ProviderError, Validation};
+use coffer_providers::contract::{Author, Capabilities, Maintenance, ProviderError, StoreMethod, Validation};
 use coffer_providers::{catalog, reliance};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
@@ -36,6 +38,8 @@ pub(crate) struct Controller {
     queue: Arc<Queue>,
     /// For each Secret, the stores that have their credentials in it.
     users: Mutex<HashMap<ObjectKey, BTreeSet<StoreKey>>>,
+    /// Whether the installed CRD has dropped `status.fineCapabilities` from the last write. Those of ESO 2 do.
+    drops_methods: AtomicBool,
 }
 
 /// The result of validating a store, with upstream's condition and event.
@@ -60,7 +64,7 @@ impl Controller {
                 tracing::warn!("some environment variables have no effect: {}", ignored.join("; "));
             }
         }
-        Self { shared, queue, users: Mutex::default() }
+        Self { shared, queue, users: Mutex::default(), drops_methods: AtomicBool::new(false) }
     }
 
     /// Queues a store that has changed and expires its connections, unless only its status has changed.
@@ -302,23 +306,42 @@ impl Controller {
         {
             status["capabilities"] = capabilities.into();
         }
-        if status.as_object().is_none_or(serde_json::Map::is_empty) {
-            return Ok(());
+        let has_changed = status.as_object().is_some_and(|fields| !fields.is_empty());
+        let methods = verdict.capabilities.and_then(|_| self.methods(store));
+        let methods = methods.filter(|methods| *methods != store.methods);
+        match &methods {
+            Some(methods) if has_changed || !self.drops_methods.load(Ordering::Relaxed) => {
+                status["fineCapabilities"] = json!(methods);
+            }
+            _ if has_changed => {}
+            _ => return Ok(()),
         }
 
         let resource = if store.key.cluster { &CLUSTER_SECRET_STORES } else { &SECRET_STORES };
         let key = ObjectKey::new(namespace.clone(), name.clone());
         let body = json!({"metadata": {"uid": store.uid}, "status": status});
-        let response: Result<serde::de::IgnoredAny, _> =
+        let response: Result<Object, _> =
             self.shared.api.merge_patch(resource, &key, "status", &body, FIELD_MANAGER).await;
         match response {
             // The watch delivers the new status, which queues the ExternalSecrets that waited for it.
-            Ok(_) => Ok(()),
+            Ok(written) => {
+                if methods.is_some() {
+                    let is_dropped = written.status["fineCapabilities"].is_null();
+                    self.drops_methods.store(is_dropped, Ordering::Relaxed);
+                }
+                Ok(())
+            }
             Err(error) if error.is_not_found() => Err(Outcome::Done),
             Err(error) => {
                 Err(crate::api::object::retry(&self.shared, &reference(resource, &key, &store.uid), &error))
             }
         }
+    }
+
+    /// The store's `status.fineCapabilities`.
+    fn methods(&self, store: &Store) -> Option<Vec<&'static str>> {
+        let (provider, spec) = self.shared.resolver.connections.provider(store).ok()?;
+        Some(StoreMethod::of(&*provider, &spec).into_iter().map(StoreMethod::as_str).collect())
     }
 
     fn event(&self, store: &Store, severity: Severity, reason: &str, message: &str) {

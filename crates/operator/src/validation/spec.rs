@@ -60,7 +60,7 @@ fn of_external_secret(spec: &Json, engine: &Engine) -> Vec<Problem> {
 
     let mut problems = of_entries(&parsed, engine);
     if let Some(template) = &parsed.target.template {
-        let targets_secret = parsed.target.manifest.as_ref().is_none_or(|kind| kind.is_secret());
+        let targets_secret = parsed.target.manifest.is_none();
         if let Err(error) = template.check(targets_secret) {
             problems.push(Problem::error(&["target", "template"], error));
         }

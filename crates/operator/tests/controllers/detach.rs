@@ -143,7 +143,7 @@ async fn busy_site() -> Site {
     api.put(CLUSTER_STORES, "", "all", held("secretstore.externalsecrets.io/finalizer"));
     api.put("clusterpushsecrets", "", "all", held("externalsecrets.external-secrets.io/coffer-succession"));
     api.edit("namespaces", "", "ns", |it| {
-        it["metadata"]["finalizers"].as_array_mut().unwrap().push(FOREIGN.into())
+        it["metadata"]["finalizers"] = json!(["externalsecrets.external-secrets.io/ces-shared", FOREIGN])
     });
     for (name, purpose) in [("coffer-restart", "restart-record"), ("coffer-signing-key", "signing-key")] {
         let metadata = json!({"labels": {"coffer.dev/internal": purpose}});

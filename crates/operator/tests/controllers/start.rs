@@ -5,6 +5,7 @@ use std::sync::Arc;
 use coffer_runtime::metrics::Registry;
 use serde_json::json;
 
+use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
 use crate::world::{
     CLUSTER_STORES, ES, SECRETS, STORES, World, contents, encode, external_secret, generated, remote_key,
     seconds, with,
@@ -143,4 +144,53 @@ async fn an_operator_for_one_namespace_says_that_it_ignores_cluster_stores() {
         assert_eq!(world.events("es").contains("uses no ClusterSecretStore"), is_enabled);
         operator.end().await;
     }
+}
+
+#[tokio::test]
+async fn an_operator_without_cluster_stores_neither_pushes_nor_deletes_through_one() {
+    let test = Pushing::new();
+    let world = &test.world;
+    let start = |is_enabled| {
+        let providers = test.config("operator").providers;
+        world.start("operator", move |config| {
+            (config.providers, config.enable_cluster_store_reconciler) = (providers, is_enabled);
+        })
+    };
+    world.api.put(CLUSTER_STORES, "", "shared", json!({"spec": {"provider": {"memory": {}}}}));
+    let stores = json!([{"name": "shared", "kind": "ClusterSecretStore"}]);
+    let push = with(push_secret(&[source_key("a").to("k")]), "secretStoreRefs", stores);
+    world.api.put(PUSHES, "ns", "p", with(push, "deletionPolicy", "Delete".into()));
+    let operator = start(true).await;
+    world.pass(seconds(10)).await;
+    operator.end().await;
+    let pushed = test.backends.contents();
+    assert!(pushed.contains("=1"), "{pushed}");
+
+    let operator = start(false).await;
+    test.source("3");
+    test.force("p").await;
+    world.pass(seconds(60)).await;
+    test.delete("p").await;
+    world.pass(seconds(60)).await;
+    assert_eq!(test.backends.contents(), pushed);
+    assert!(world.api.get(PUSHES, "ns", "p").is_some());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn namespaces_lose_the_finalizers_of_earlier_releases_and_get_none() {
+    let world = World::new();
+    let finalizers = |name| world.api.get("namespaces", "", name).unwrap()["metadata"]["finalizers"].clone();
+    let held = json!(["example.com/own", "externalsecrets.external-secrets.io/ces-deleted"]);
+    world.api.put("namespaces", "", "old", json!({"metadata": {"finalizers": held}}));
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(10)).await;
+    assert_eq!(finalizers("old"), json!(["example.com/own"]));
+
+    let spec = json!({"namespaces": ["ns"], "externalSecretSpec": generated("UUID", "u", "1h")["spec"]});
+    world.api.put("clusterexternalsecrets", "", "app", json!({"spec": spec}));
+    world.pass(seconds(10)).await;
+    assert!(world.api.get(ES, "ns", "app").is_some());
+    assert!(finalizers("ns").is_null());
+    operator.end().await;
 }

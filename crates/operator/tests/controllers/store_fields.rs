@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_http::{Answer, Network, Options, Transport, TransportError};
+use coffer_operator::OperatorConfig;
 use coffer_providers::contract::{Ambient, StaticEnvironment};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::{Config, compare, store_check};
+use coffer_runtime::api::Api;
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -145,6 +149,22 @@ async fn a_push_waits_until_the_defaults_can_be_read() {
     operator.end().await;
 }
 
+/// Formats what `coffer store check` finds for the store `s`, and `coffer trace` for the ExternalSecret `e`.
+async fn command_results(world: &World) -> [String; 2] {
+    let OperatorConfig { client, clock, random, ambient, .. } = world.config("user");
+    let ambient = ambient.unwrap();
+
+    let mut config = Config::new(Api::new(client.clone()), clock.clone(), random.clone());
+    config.ambient = ambient.clone();
+    let owner = ExternalSecret::parse(&world.api.get(ES, "ns", "e").unwrap()).unwrap();
+    let compared = compare::run(config, &owner, (&Default::default(), &Default::default())).await;
+
+    let namespace = "ns".to_owned();
+    let config = store_check::Config { clock, random, ambient, ambient_credentials: false, namespace };
+    let checked = store_check::run(client, config, &world.api.get(STORES, "ns", "s").unwrap()).await;
+    [format!("{:?}", checked.unwrap().steps), compared.err().map(|it| it.to_string()).unwrap_or_default()]
+}
+
 #[tokio::test]
 async fn an_unknown_field_holds_the_login_that_it_is_part_of_unless_it_has_its_default() {
     for (value, is_held) in [("Old", false), ("New", true)] {
@@ -165,6 +185,9 @@ async fn an_unknown_field_holds_the_login_that_it_is_part_of_unless_it_has_its_d
         let hold = "sets spec.provider.webhook.auth.later, which Coffer does not know, so it does not log in";
         assert_eq!(world.events("s").contains(hold), is_held, "{}", world.events("s"));
         assert_eq!(world.secret("e").is_none(), is_held);
+        for result in command_results(&world).await {
+            assert_eq!(result.contains(hold), is_held, "{result}");
+        }
 
         set_store(&world, json!({}));
         world.pass(seconds(30)).await;
@@ -194,5 +217,16 @@ async fn an_unknown_field_holds_the_login_of_a_generator() {
     world.api.edit("webhooks", "ns", "g", |it| it["spec"]["auth"] = Json::Null);
     world.pass(seconds(60)).await;
     assert_eq!(contents(world.secret("e")), "k=issued");
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_store_lists_what_it_can_do() {
+    let (world, _, operator) = start(json!({})).await;
+    world.settle().await;
+    assert_eq!(
+        world.api.get(STORES, "ns", "s").unwrap()["status"]["fineCapabilities"],
+        json!(["GetSecret", "GetSecretMap", "PushSecret", "DeleteSecret", "SecretExists", "Validate"])
+    );
     operator.end().await;
 }

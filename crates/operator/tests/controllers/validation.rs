@@ -57,10 +57,13 @@ fn policies_and_template_targets_are_checked() {
             json!({"template": {"type": "bootstrap.kubernetes.io/token"}}),
             r#"template.type="bootstrap.kubernetes.io/token" is not allowed"#,
         ),
+        (json!({"template": path}), r#"templateFrom target="spec.a""#),
+        (json!({"manifest": {"apiVersion": "v1", "kind": "Secret"}}), "spec.target.manifest must not target"),
         (
-            json!({"template": path, "manifest": {"apiVersion": "v1", "kind": "Secret"}}),
-            r#"templateFrom target="spec.a""#,
+            json!({"manifest": {"apiVersion": "/v1", "kind": "Secret"}}),
+            "spec.target.manifest must not target",
         ),
+        (json!({"manifest": {"apiVersion": "example.com/v1", "kind": "Secret"}}), "allowed"),
         (json!({"template": path, "manifest": {"apiVersion": "v1", "kind": "Service"}}), "allowed"),
     ];
 

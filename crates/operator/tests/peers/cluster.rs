@@ -44,8 +44,7 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     select(&world, true).await;
     world.secret("app", &[("k", "v")]).await;
     world.field(&PARENTS, "app", "/status/provisionedNamespaces", json!([namespace])).await;
-    let held = json!(["externalsecrets.external-secrets.io/ces-app"]);
-    world.field(&NAMESPACES, &namespace, FINALIZERS, held.clone()).await;
+    world.field(&NAMESPACES, &namespace, FINALIZERS, Json::Null).await;
 
     // It reverts edits of the child, and passes `force-sync` on.
     world
@@ -74,7 +73,6 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     select(&world, false).await;
     world.field(&PARENTS, "app", "/status", ready).await;
     world.field(&EXTERNAL_SECRETS, "app", "", Json::Null).await;
-    world.field(&NAMESPACES, &namespace, FINALIZERS, Json::Null).await;
 
     // It replaces an existing ExternalSecret only after a person has deleted that.
     world
@@ -91,18 +89,16 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     world.field(&EXTERNAL_SECRETS, "taken", FINALIZERS, json!(["orphan"])).await;
     world.patch(&EXTERNAL_SECRETS, "taken", json!({"metadata": {"finalizers": null}})).await;
     world.field(&EXTERNAL_SECRETS, "taken", "/metadata/ownerReferences/0/name", json!("app")).await;
-    world.field(&NAMESPACES, &namespace, FINALIZERS, held).await;
 
-    // Its deletion removes the child and releases the namespace.
+    // Its deletion removes the child.
     world.delete(&PARENTS, "app").await;
     world.field(&PARENTS, "app", "", Json::Null).await;
     world.field(&EXTERNAL_SECRETS, "taken", "", Json::Null).await;
-    world.field(&NAMESPACES, &namespace, FINALIZERS, Json::Null).await;
     world.stop().await;
 }
 
 #[tokio::test]
-async fn a_terminating_namespace_is_released_and_long_names_work() {
+async fn long_names_work() {
     let mut world = World::new("parent-ending").await;
     world.start(|config| config.namespace.clear());
     let spec = json!({"externalSecretSpec": external_secret("none", "1h", &[("k", "k")])["spec"], "namespaces": [world.namespace]});
@@ -113,18 +109,6 @@ async fn a_terminating_namespace_is_released_and_long_names_work() {
         world.field(&PARENTS, &name, "/status/failedNamespaces/0/reason", reason).await;
         world.field(&PARENTS, &name, "/status/provisionedNamespaces", json!([world.namespace])).await;
     }
-
-    world
-        .field(
-            &NAMESPACES,
-            &world.namespace,
-            FINALIZERS,
-            json!(["externalsecrets.external-secrets.io/ces-short"]),
-        )
-        .await;
-
-    world.delete(&NAMESPACES, &world.namespace).await;
-    world.field(&NAMESPACES, &world.namespace, FINALIZERS, Json::Null).await;
     world.stop().await;
 }
 

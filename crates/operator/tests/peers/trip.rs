@@ -224,7 +224,7 @@ async fn other_logins_and_providers() {
     }
 
     let store = world.get(&STORES, "own").await.unwrap();
-    assert_eq!(store["status"]["capabilities"], "ReadOnly");
+    assert_eq!(store["status"]["capabilities"], "ReadWrite");
     assert_eq!(crate::world::condition(&store), "True Valid store validated");
     world.stop().await;
 }

@@ -30,7 +30,7 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// The fields of a reference or a search that its client applies, for each kind of store that a spec can
     /// describe. The others are rejected or applied before they reach the client.
     const SELECTORS: &'static [Selectors] = &[Selectors::KEY_ONLY];
-    /// What its stores can do. [`Self::CAPABILITIES`] differs where the External Secrets Operator reports less.
+    /// What its stores can do.
     const OPERATIONS: &'static [Operation];
     /// How a response proves that a key does not exist. The behaviour suite checks this against the server or mock.
     const ABSENCE: Evidence = Evidence::UNSPECIFIC;
@@ -52,6 +52,11 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// Which of [`Self::SELECTORS`] describes `spec`.
     fn selectors(_spec: &Self::Spec) -> Selectors {
         Self::SELECTORS[0]
+    }
+
+    /// The methods that a store with this `spec` lacks, although [`Self::CAPABILITIES`] would include them.
+    fn lacks(_spec: &Self::Spec) -> &'static [super::StoreMethod] {
+        &[]
     }
 
     /// The store's address, for display.
@@ -123,6 +128,10 @@ impl<B: StoreBackend> Provider for B {
 
     fn capabilities(&self) -> Capabilities {
         B::CAPABILITIES
+    }
+
+    fn missing_methods(&self, spec: &Json) -> &'static [super::StoreMethod] {
+        parse_spec::<B>(spec).map_or(&[], |spec| B::lacks(&spec))
     }
 
     fn maintenance(&self) -> Maintenance {

@@ -17,6 +17,7 @@ mod exchange;
 mod facts;
 mod generator;
 mod lenient;
+mod methods;
 mod own_identity;
 mod ownership;
 mod provider;
@@ -48,6 +49,7 @@ pub use generator::credentials::{
     Claim, Generated, Lifetime, OpenSessions, Prepared, Relation, Survey, ValidCredential,
 };
 pub use generator::{AdministratorSecret, Generator, GeneratorKind, Properties};
+pub use methods::StoreMethod;
 pub use own_identity::OwnIdentity;
 pub(crate) use own_identity::{Condition, first, lacks};
 pub use ownership::{Address, Destination, Found, Leftover, Receipt};
@@ -57,4 +59,5 @@ pub use reader::{
 };
 pub use search::Search;
 pub use selectors::{PropertySupport, Selectors, Support, UnsupportedField};
+pub(crate) use writer::reject_property;
 pub use writer::{Push, PushRef, SecretWriter, SourceSecret};

@@ -22,6 +22,11 @@ pub trait Provider: Send + Sync {
     /// Returns whether its stores can be read, written, or both.
     fn capabilities(&self) -> Capabilities;
 
+    /// Returns the methods that a store with this `spec` lacks, although its capabilities would include them.
+    fn missing_methods(&self, _spec: &Json) -> &'static [super::StoreMethod] {
+        &[]
+    }
+
     /// Returns whether upstream maintains this provider.
     fn maintenance(&self) -> Maintenance {
         Maintenance::Maintained

@@ -8,7 +8,6 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
 use super::{ProviderError, Search};
-use crate::contract::FailureKind;
 
 /// Values by key.
 pub type SecretMap = BTreeMap<String, SecretBytes>;
@@ -149,12 +148,6 @@ pub trait SecretsClient: Send + Sync {
     /// Splits a fetched document into keys and values, for `dataFrom.extract`.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError>;
 
-    /// Returns the error with which to report that the secret of `remote` does not exist. The default lets the deletion
-    /// policy apply.
-    fn missing_value(&self, _remote: &RemoteRef) -> ProviderError {
-        ProviderError::not_found()
-    }
-
     /// The secrets that match every filter of `find`. A store that cannot search keeps the default.
     async fn get_all_secrets(&self, _find: &Find) -> Result<SecretMap, ProviderError> {
         Err(ProviderError::config("this store cannot search"))
@@ -190,11 +183,8 @@ pub trait SecretsClient: Send + Sync {
 
     /// Reads one value.
     async fn get_secret(&self, remote: &RemoteRef) -> Result<SecretBytes, ProviderError> {
-        match self.fetch(&remote.remote).await {
-            Ok(document) => self.value(&document, remote),
-            Err(ProviderError { kind: FailureKind::NotFound, .. }) => Err(self.missing_value(remote)),
-            Err(error) => Err(error),
-        }
+        let document = self.fetch(&remote.remote).await?;
+        self.value(&document, remote)
     }
 
     /// Reads all values of one secret.

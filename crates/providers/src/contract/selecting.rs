@@ -7,8 +7,8 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
 use super::{
-    Document, Find, PropertyRoot, PropertySupport, ProviderError, RemoteKey, RemoteRef, Result, Search,
-    SecretMap, SecretsClient, Selectors, Support, Validation, config,
+    Document, Find, PropertyRoot, PropertySupport, RemoteKey, RemoteRef, Result, Search, SecretMap,
+    SecretsClient, Selectors, Support, Validation, config,
 };
 use crate::budget::Budget;
 use crate::property;
@@ -75,10 +75,6 @@ impl SecretsClient for SelectingClient {
             Some(own) => self.client.map(document, &own),
             None => Ok(cloud::split(self.value(document, reference)?, &reference.property)),
         }
-    }
-
-    fn missing_value(&self, reference: &RemoteRef) -> ProviderError {
-        self.client.missing_value(reference)
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {

@@ -32,6 +32,12 @@ pub trait SecretWriter: Send + Sync {
     /// Whether the remote secret or property exists. An unclear response is an error.
     async fn exists(&self, remote: &PushRef) -> Result<bool>;
 
+    /// Fails if a push would not apply this `property`. It does not concern deletions, because earlier releases have
+    /// pushed with a property that they ignored.
+    fn check_property(&self, _property: &str) -> Result<()> {
+        Ok(())
+    }
+
     /// Resolves where a push goes, whether or not anything is there. It writes nothing. The default leaves
     /// the backend empty, so its addresses are comparable only within one store.
     async fn address_of(&self, destination: &Destination) -> Result<Address> {
@@ -245,6 +251,16 @@ impl Push<'_> {
     /// The `spec` of the entry's PushSecretMetadata, or the default if there is none.
     pub(crate) fn metadata_spec<T: DeserializeOwned + Default>(&self) -> Result<T> {
         self.destination().metadata_spec()
+    }
+}
+
+/// The [`SecretWriter::check_property`] of a store that writes only whole values.
+pub(crate) fn reject_property(property: &str) -> Result<()> {
+    match property {
+        "" => Ok(()),
+        _ => {
+            Err(config("this store cannot push a property; remove it to write the whole value at remoteKey"))
+        }
     }
 }
 

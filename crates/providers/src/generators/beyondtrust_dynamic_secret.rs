@@ -14,7 +14,7 @@ use crate::stores::beyondtrust_workload::{self, Client};
 use crate::stores::cloud::malformed;
 
 pub(super) fn kind() -> GeneratorKind {
-    let details = "only a mock written from the source of ESO 2.9; no other client has used it.";
+    let details = "only a mock written from the source of ESO 3.0; no other client has used it.";
     GeneratorKind::of::<Spec>(
         "BeyondtrustWorkloadCredentialsDynamicSecret",
         Tested { witness: Witness::Mock, details },

@@ -28,11 +28,9 @@ impl Suite<'_> {
         );
 
         if !matches!(evidence, Evidence::Inconclusive(_)) {
-            // BeyondTrust lists its secrets, but has only a bare 404 for a managed account.
-            let is_managed_account = self.subject.spec()["server"]["retrievalType"] == "MANAGED_ACCOUNT";
             let error =
                 self.read(&clients, "missing").await.map_err(ProviderError::for_optional_read).unwrap_err();
-            assert_eq!(error == ProviderError::not_found(), !is_managed_account, "{error}");
+            assert_eq!(error, ProviderError::not_found());
             self.no_fault_is_an_absence(&clients).await;
         }
     }

@@ -46,7 +46,7 @@ impl Subject for Api {
 
     fn features(&self) -> &'static [Feature] {
         use Feature::*;
-        &[Read, Empty, Find, Push, Exists, Delete, Login]
+        &[Read, Absent, Empty, Find, Push, Exists, Delete, Login]
     }
 
     fn spec(&self) -> Json {
@@ -276,4 +276,32 @@ async fn another_access_id_gives_another_address_that_may_overlap() {
     let second = Entry::new(&api.open().await, "item", "").address().await.unwrap();
     assert_ne!(first, second);
     assert!(first.overlaps(&second));
+}
+
+#[tokio::test]
+async fn logs_in_with_a_stored_jwt_or_a_token_for_an_audience() {
+    let mut api = Api::new("jwt", Akeyless::JWT);
+    api.log_in().await.unwrap();
+    api.world.secret("jwt", "token", Akeyless::JWT);
+    api.auth = json!({"jwtAuth": {"accessID": Akeyless::ACCESS_ID, "secretRef": {"name": "jwt"}}});
+    api.log_in().await.unwrap();
+
+    let account = api.world.service_account("reader", &[], Akeyless::JWT);
+    api.auth = json!({"jwtAuth": {"accessID": Akeyless::ACCESS_ID, "serviceAccountRef": account, "expirationSeconds": 900}});
+    assert!(api.world.open("akeyless", &api.spec()).await.err().unwrap().message.contains("audiences"));
+    api.auth["jwtAuth"]["serviceAccountRef"]["audiences"] = json!(["akeyless"]);
+    api.log_in().await.unwrap();
+    assert_eq!(api.world.cluster.token_requests.lock()[0], (vec!["akeyless".to_owned()], 900));
+}
+
+#[tokio::test]
+async fn the_404_of_a_proxy_is_no_absence() {
+    let api = Api::new("api_key", Akeyless::ACCESS_KEY);
+    api.seed("db", b"value");
+    let clients = api.open().await;
+    read(&clients, "db", "").await.unwrap();
+    for positions in [0..1, 0..usize::MAX] {
+        api.world.network.inject(positions, Ok(Response::json(404, &json!({"error": "Not Found"}))));
+        assert_eq!(read(&clients, "db", "").await.unwrap_err().kind, FailureKind::Retryable);
+    }
 }

@@ -99,3 +99,18 @@ async fn find_fails_if_a_secret_is_replaced_between_pages() {
     let error = reader.get_all_secrets(&api.find("[b-g]")).await.unwrap_err();
     assert_eq!(error.to_string(), "the secrets changed while they were listed");
 }
+
+#[tokio::test]
+async fn logs_in_with_an_application_credential_and_no_scope() {
+    let api = Api::default();
+    api.seed("db", b"value");
+    let mut spec = api.spec();
+    spec["auth"] = json!({
+        "authType": "applicationCredential",
+        "applicationCredentialID": {"secretRef": api.world.secret("keystone", "id", "app")},
+        "applicationCredentialSecret": spec["auth"]["password"],
+    });
+    assert_eq!(read(&api.world.open("barbican", &spec).await.unwrap(), "id-db", "").await.unwrap(), "value");
+    spec["auth"]["authType"] = "password".into();
+    assert!(api.world.open("barbican", &spec).await.err().unwrap().message.contains("username and password"));
+}

@@ -41,7 +41,7 @@ impl Subject for Api {
     }
 
     fn features(&self) -> &'static [Feature] {
-        &[Feature::Read, Feature::Empty, Feature::Login, Feature::Opaque]
+        &[Feature::Read, Feature::Absent, Feature::Empty, Feature::Login, Feature::Opaque]
     }
 
     fn spec(&self) -> Json {
@@ -234,4 +234,40 @@ async fn an_untrusted_certificate_is_rejected_and_the_error_names_the_ignored_op
         assert_eq!(error.contains("verifyCA: false is not honoured"), !verify, "{error}");
     }
     assert!(server.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_prefix_selects_a_secret_or_a_managed_account() {
+    for (retrieval, key, expected) in [
+        ("ALL", "secret:db/root", Some("of the secret")),
+        ("all", "managed:db/root", Some("of the account")),
+        ("ALL", "db/root", None),
+        ("SECRET", "secret:db/root", Some("of the secret")),
+        ("SECRET", "managed:db/root", None),
+        ("MANAGED_ACCOUNT", "secret:db/root", None),
+    ] {
+        let api = api(retrieval, "3.1");
+        api.seed("root", b"of the secret");
+        api.server.mock().accounts.insert("root".to_owned(), "of the account".to_owned());
+        assert_eq!(read(&api.open().await, key, "").await.ok().as_deref(), expected, "{retrieval} {key}");
+    }
+    let api = api("SECRETS", "3.1");
+    assert!(api.world.open("beyondtrust", &api.spec).await.err().unwrap().message.contains("retrievalType"));
+}
+
+#[tokio::test]
+async fn a_push_does_not_choose_between_folders_of_one_name() {
+    let api = api("SECRET", "3.1");
+    let clients = api.open().await;
+    clients.reader.validate().await.unwrap();
+    let folders = json!([{"Id": "f2", "Name": "apps"}, {"Id": "f3", "Name": "apps"}]);
+    api.world.network.inject(0..1, Ok(Response::json(200, &folders)));
+    assert!(
+        create(&clients, &api.metadata("new").unwrap())
+            .await
+            .unwrap_err()
+            .message
+            .contains("several folders")
+    );
+    assert_eq!(api.stored("new"), None);
 }

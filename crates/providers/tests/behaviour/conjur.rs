@@ -5,8 +5,9 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use coffer_providers::contract::{FailureKind, Find, Found, ProviderError, PushRef, RemoteRef};
-use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::conjur::Conjur;
+use coffer_sim::mocks::infisical::AWS_KEY;
+use coffer_sim::mocks::{MockServer, Response};
 use coffer_sim::peers::Pki;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -212,4 +213,67 @@ fn forward(listener: &TcpListener, config: Arc<rustls::ServerConfig>, server: &M
         "HTTP/1.1 {status} \r\ncontent-type: text/plain\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n"
     );
     stream.write_all(&[head.as_bytes(), &response.body].concat()).unwrap();
+}
+
+/// Reads a variable after a login with `method`, for which `fields` has the credentials.
+async fn read_as(api: &Api, method: &str, mut fields: Json) -> Result<String, ProviderError> {
+    (fields["account"], fields["serviceID"], fields["hostId"]) =
+        (json!("acme"), json!("cluster"), json!("apps/shop"));
+    api.set("a", b"value");
+    let spec = json!({"url": api.server.url(), "auth": {method: fields}});
+    read(&api.world.open("conjur", &spec).await?, "a", "").await
+}
+
+#[tokio::test]
+async fn logs_in_with_a_signed_aws_request_but_by_default_not_over_http() {
+    let mut api = with_api_key("");
+    for (secret, is_accepted) in [(AWS_KEY.1, true), ("wrong", false)] {
+        let key = json!({
+            "accessKeyIDSecretRef": api.world.secret("aws", "id", AWS_KEY.0),
+            "secretAccessKeySecretRef": api.world.secret("aws", "secret", secret),
+        });
+        assert_eq!(
+            read_as(&api, "iam", json!({"secretRef": key, "insecure": true})).await.is_ok(),
+            is_accepted
+        );
+    }
+    api.world.environment.variables =
+        strings(&[("AWS_ACCESS_KEY_ID", AWS_KEY.0), ("AWS_SECRET_ACCESS_KEY", AWS_KEY.1)]);
+    read_as(&api, "iam", json!({"insecure": true})).await.unwrap();
+    assert!(read_as(&api, "iam", json!({})).await.unwrap_err().message.contains("HTTPS"));
+}
+
+#[tokio::test]
+async fn logs_in_with_the_tokens_of_azure_and_google_cloud() {
+    let mut api = with_api_key("");
+    api.world.environment.variables = strings(&[
+        ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://metadata.test"),
+        ("GCE_METADATA_HOST", "metadata.test"),
+    ]);
+    api.world.network.route("metadata.test", |request| {
+        match &*request.uri().query().unwrap().replace("%2F", "/").replace("%3A", ":") {
+            "audience=conjur/acme/host/apps/shop&format=full" => Response::new(200, Conjur::JWT),
+            "api-version=2018-02-01&resource=https://management.azure.com/&client_id=shop" => {
+                Response::json(200, &json!({"access_token": Conjur::JWT}))
+            }
+            _ => Response::new(400, ""),
+        }
+    });
+    for (method, fields, path) in [
+        ("azure", json!({"clientId": "shop"}), "/authn-azure/cluster/acme/host%2Fapps%2Fshop"),
+        (
+            "azure",
+            json!({"serviceAccountRef": api.world.service_account("reader", &[], Conjur::JWT)}),
+            "/authn-azure/cluster/acme/host%2Fapps%2Fshop",
+        ),
+        ("gcp", json!({}), "/authn-gcp/acme"),
+        (
+            "gcp",
+            json!({"secretRef": {"jwt": api.world.secret("gcp", "jwt", Conjur::JWT)}}),
+            "/authn-gcp/acme",
+        ),
+    ] {
+        assert_eq!(read_as(&api, method, fields).await.unwrap(), "value");
+        assert!(api.world.network.reset().iter().any(|it| it.uri().path() == format!("{path}/authenticate")));
+    }
 }

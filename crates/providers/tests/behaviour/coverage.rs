@@ -49,10 +49,9 @@ fn add_writers(path: &Path, writers: &mut Vec<(String, String)>) {
 fn every_writer_resolves_addresses_and_inspects_them() {
     let mut writers = Vec::new();
     add_writers(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/stores"), &mut writers);
-    // `openBao` implements the trait only to reject every write.
-    writers.retain(|(file, _)| !file.ends_with("open_bao/mod.rs"));
     let pushing = catalog::stores().into_iter().filter(|entry| entry.operations.contains(&Operation::Push));
-    assert!(pushing.count() <= writers.len());
+    // `openBao` has the writer of `vault`.
+    assert!(pushing.filter(|entry| entry.name != "openBao").count() <= writers.len());
     writers.retain(|(_, source)| !source.contains("fn address_of(") || !source.contains("fn inspect("));
     assert_eq!(Vec::from_iter(writers.iter().map(|(file, _)| file)), [""; 0], "these keep a default method");
 }

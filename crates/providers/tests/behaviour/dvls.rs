@@ -158,3 +158,19 @@ async fn incomplete_entries_are_neither_absent_nor_written_back() {
     push(&clients, &push_ref(&id, ""), b"new").await.unwrap_err();
     assert_eq!(api.1.mock().entries[&id]["name"], "db");
 }
+
+#[tokio::test]
+async fn without_a_vault_a_key_starts_with_the_name_of_one() {
+    let api = api();
+    let id = api.1.mock().add("eu", "db", "Default", &json!({"password": "word"}));
+    let mut spec = api.spec();
+    spec["vault"] = "".into();
+    let clients = api.0.open("dvls", &spec).await.unwrap();
+    for key in ["shop/db", "shop\\eu\\db", &format!("shop/{id}"), &format!("{}/eu/db", Dvls::VAULT)] {
+        assert_eq!(read(&clients, key, "").await.unwrap(), "word", "{key}");
+    }
+    for key in ["db", "none/db", "shop//db", &format!("shop/{id}/db")] {
+        assert_eq!(read(&clients, key, "").await.unwrap_err().kind, FailureKind::Config, "{key}");
+    }
+    assert_eq!(read(&clients, "shop/cache", "").await, Err(ProviderError::not_found()));
+}

@@ -63,3 +63,15 @@ async fn the_key_of_another_namespace_is_not_read() {
     generate(&spec, &world.context_for(scope(false, "other"))).await.unwrap_err();
     assert!(server.requests().is_empty());
 }
+
+#[tokio::test]
+async fn the_ids_can_come_from_a_secret_and_reach_no_error() {
+    let (world, _server, mut spec) = setup();
+    spec["appIDRef"] = world.secret("app", "id", "11\n");
+    spec["installIDRef"] = world.secret("app", "installation", "22\n");
+    assert!(generate(&spec, &world.context()).await.unwrap_err().message.contains("exactly one of appID"));
+    (spec["appID"], spec["installID"]) = (json!(""), json!(""));
+    assert!(generate(&spec, &world.context()).await.unwrap()["token"].is_string());
+    world.secret("app", "installation", "canary");
+    assert!(!generate(&spec, &world.context()).await.unwrap_err().message.contains("canary"));
+}

@@ -70,6 +70,7 @@ async fn the_closest_owner_and_scope_win() {
     for (owner, scope) in [
         ("groups/10", "*"),
         ("groups/10", "prod"),
+        ("groups/11", "*"),
         ("groups/11", "prod"),
         ("projects/1", "*"),
         ("projects/1", "prod"),

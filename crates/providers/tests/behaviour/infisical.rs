@@ -265,3 +265,28 @@ async fn a_whole_secret_with_a_binary_value_is_not_pushed() {
     api.open().await.unwrap().writer.unwrap().push(&whole).await.unwrap_err();
     assert_eq!(api.stored("A"), None);
 }
+
+#[tokio::test]
+async fn find_selects_by_tags_and_metadata() {
+    let api = Api::new();
+    let reader = api.open().await.unwrap().reader;
+    let secret = |name: &str, slugs: &[&str], team: &str| {
+        let tags = Json::from_iter(slugs.iter().map(|slug| json!({"slug": slug})));
+        json!({"secretKey": name, "secretValue": team, "tags": tags, "secretMetadata": [{"key": "team", "value": team}]})
+    };
+    let listing = json!({
+        "secrets": [secret("A", &["web", "eu"], "shop"), secret("A", &["web"], "admin"), secret("B", &[], "shop")],
+        "imports": [{"secrets": [secret("B", &["web", "eu"], "hidden"), secret("C", &["eu", "web"], "other")]}],
+    });
+    for (tags, expected) in [
+        (&[("infisical.com/tags", "web, eu")][..], Some(json!({"A": "shop", "C": "other"}))),
+        (&[("team", "shop")], Some(json!({"A": "shop", "B": "shop"}))),
+        (&[("infisical.com/tags", "web"), ("team", "admin")], Some(json!({"A": "admin"}))),
+        (&[("infisical.com/tags", "web")], None),
+        (&[("infisical.com/tags", " ,"), ("team", "shop")], None),
+    ] {
+        api.world.network.inject(0..1, Ok(Response::json(200, &listing)));
+        let found = reader.get_all_secrets(&Find { tags: strings(tags), ..Find::default() }).await;
+        assert_eq!(found.ok().as_ref().map(shown), expected, "{tags:?}");
+    }
+}

@@ -26,7 +26,7 @@ static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
         ("ExternalSecret", "dataFrom", "find"),
         ("PushSecret", "data", "match"),
     ] {
-        let mut crds = include_str!("../../../operator/src/crd/generated.jsonl").lines();
+        let mut crds = include_str!("../../../resolver/src/fields/crds.jsonl").lines();
         let crd = crds.find(|crd| crd.contains(&format!(r#""singular":"{}""#, kind.to_lowercase())));
         let crd: Json = serde_json::from_str(crd.unwrap()).unwrap();
         let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];

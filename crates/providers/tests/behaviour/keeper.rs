@@ -41,7 +41,11 @@ impl Subject for Vault {
 
     fn features(&self) -> &'static [Feature] {
         use Feature::*;
-        if self.by_title { &[Read, Empty, Find, Push, Exists, Delete] } else { &[Read, Empty, Retract] }
+        if self.by_title {
+            &[Read, Absent, Empty, Find, Push, Exists, Delete]
+        } else {
+            &[Read, Absent, Empty, Retract]
+        }
     }
 
     fn spec(&self) -> Json {
@@ -93,7 +97,7 @@ async fn presents_fields_and_files_as_upstream_does() {
     let custom = json!([{"type": "text", "label": "list", "value": ["a", "b"]}]);
     let data =
         json!({"title": "db", "type": "login", "notes": "omitted", "fields": fields, "custom": custom});
-    vault.server.mock().insert("db", data).files.insert("key".to_owned(), vec![0xff]);
+    vault.server.mock().insert("db", data).files.insert("key".to_owned(), b"<".to_vec());
     let clients = vault.open().await;
     assert_eq!(
         read(&clients, &uid, "").await.unwrap(),
@@ -102,9 +106,11 @@ async fn presents_fields_and_files_as_upstream_does() {
             r#"{"type":"host","label":"server","value":[{"hostName":"db","port":1}]},"#,
             r#"{"type":"oneTimeCode","value":["seed"]},{"type":"url","value":[]}],"#,
             r#""custom":[{"type":"text","label":"list","value":["a","b"]}],"#,
-            r#""files":[{"type":"key","content":"\ufffd"}]}"#,
+            r#""files":[{"type":"key","content":"\u003c"}]}"#,
         )
     );
+    vault.server.mock().records.get_mut(&uid).unwrap().files.insert("key".to_owned(), vec![0xff]);
+    assert!(read(&clients, &uid, "").await.unwrap_err().message.contains("not UTF-8"));
     let map = clients.reader.get_secret_map(&remote_ref(&uid, "")).await.unwrap();
     assert_eq!(map.keys().collect::<Vec<_>>(), ["key", "list", "login", "oneTimeCode", "server"]);
     assert_eq!(map["key"].expose(), [0xff]);
@@ -222,10 +228,8 @@ async fn a_folders_key_decrypts_a_flat_record_and_a_bad_record_fails_alone() {
         assert!(read(&clients, key, "password").await.unwrap_err().to_string().contains("cannot decrypt"));
     }
     let find = Find { name: Some(".".to_owned()), ..Find::default() };
-    assert_eq!(
-        Vec::from_iter(clients.reader.get_all_secrets(&find).await.unwrap().into_keys()),
-        ["flat", "good"]
-    );
+    let error = clients.reader.get_all_secrets(&find).await.unwrap_err();
+    assert!(error.to_string().contains("may match"), "{error}");
     push(&clients, &push_ref("new/password", ""), b"v").await.unwrap();
 }
 
@@ -243,4 +247,17 @@ async fn a_record_that_cannot_be_read_does_not_count_as_deleted() {
 async fn a_throttled_push_is_retried() {
     let vault = vault(true);
     crate::retries::assert_throttled_pushes_are_retried(&vault.world, &vault).await;
+}
+
+#[tokio::test]
+async fn only_a_new_record_needs_a_folder() {
+    let vault = vault(true);
+    vault.seed("other", b"value");
+    push(&vault.open().await, &vault.destination("app"), b"old").await.unwrap();
+    let mut spec = vault.spec();
+    spec.as_object_mut().unwrap().remove("folderID");
+    let clients = vault.world.open(vault.key(), &spec).await.unwrap();
+    push(&clients, &vault.destination("app"), b"new").await.unwrap();
+    assert_eq!(read(&clients, "app", "password").await.unwrap(), "new");
+    assert!(push(&clients, &vault.destination("new"), b"v").await.unwrap_err().message.contains("folderID"));
 }

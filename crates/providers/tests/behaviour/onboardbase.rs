@@ -85,3 +85,17 @@ async fn the_response_of_another_service_fails_validation() {
     api.world.network.inject(0..1, Ok(Response::json(200, &json!("ok"))));
     assert!(matches!(reader.validate().await, Err(ProviderError { kind: FailureKind::Retryable, .. })));
 }
+
+#[tokio::test]
+async fn the_key_goes_only_to_the_api_host() {
+    let api = Api::default();
+    api.seed("DB", b"value");
+    let server = api.server.clone();
+    api.world.network.route("own.test", move |request| server.handle(request));
+    let mut spec = api.spec();
+    spec["apiHost"] = "https://own.test/api/v1/".into();
+    assert_eq!(read(&api.world.open("onboardbase", &spec).await.unwrap(), "DB", "").await.unwrap(), "value");
+    assert!(api.world.network.reset().iter().all(|request| request.uri().host() == Some("own.test")));
+    spec["apiHost"] = "http://own.test/api/v1/".into();
+    assert!(api.world.open("onboardbase", &spec).await.err().unwrap().message.contains("HTTPS"));
+}

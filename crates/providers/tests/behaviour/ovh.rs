@@ -168,3 +168,15 @@ async fn a_property_is_merged_and_its_removal_checks_the_version() {
     assert_eq!(domain.server.requests().pop().unwrap().request.parameter("cas").as_deref(), Some("2"));
     assert_eq!(domain.server.mock().secrets["db"][2], json!({"id": 9_007_199_254_740_993_u64}));
 }
+
+#[tokio::test]
+async fn a_value_that_looks_like_json_returns_as_it_was_pushed() {
+    let domain = with_token();
+    let clients = domain.world.open("ovh", &domain.spec).await.unwrap();
+    for value in
+        ["123", "true", "1.50", "1e5", "12\n", "null", "\"quoted\"", "12345678901234567891", "[1e999]"]
+    {
+        push(&clients, &push_ref("db", ""), value.as_bytes()).await.unwrap();
+        assert_eq!(crate::world::read(&clients, "db", "value").await.unwrap(), value);
+    }
+}

@@ -36,7 +36,8 @@ impl Suite<'_> {
         assert_eq!(entry.inspect(OURS).await, Ok(Found::Foreign));
         assert_eq!(entry.writer.inspect(&entry.push(&SourceSecret::default())).await, Ok(Found::Foreign));
         self.under_each_fault("inspect", async || entry.inspect(OURS).await).await;
-        if self.has(Feature::Ownership) && matches!(self.subject.key(), "aws" | "azurekv" | "gcpsm" | "vault")
+        if self.has(Feature::Ownership)
+            && matches!(self.subject.key(), "aws" | "azurekv" | "gcpsm" | "vault" | "openBao")
         {
             assert_eq!(entry.writer.delete_at(&entry.destination).await, Ok(Some(Leftover::Unmarked)));
             let error = entry.deliver(OURS).await.unwrap_err().to_string();
@@ -175,7 +176,7 @@ impl Suite<'_> {
             // Azure and Secrets Manager can recover a deleted secret, and Kubernetes has no history.
             let expected = match self.subject.key() {
                 _ if values.len() == 1 => None,
-                "vault" | "gcpsm" | "aws" | "ovh" | "scaleway" if first == "1" => {
+                "vault" | "openBao" | "gcpsm" | "aws" | "ovh" | "scaleway" if first == "1" => {
                     Some(Leftover::Irrecoverable)
                 }
                 _ => None,
@@ -196,8 +197,11 @@ impl Suite<'_> {
         let receipts = [first.deliver(b"canary-first").await.unwrap(), second.deliver(OURS).await.unwrap()];
         if receipts[0].address.overlaps(&receipts[1].address) {
             assert_eq!(receipts[0].address, receipts[1].address, "the store ignores the property");
+            let is_rejected = first.writer.check_property(PROPERTIES[0]).is_err();
+            assert!(is_rejected || self.subject.key() == "fake", "the store ignores the property silently");
             return;
         }
+        assert_eq!(first.writer.check_property(PROPERTIES[0]), Ok(()));
         let is_intact = |found| matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
         assert!(is_intact(first.inspect(b"canary-first").await), "a push keeps other properties");
         first.writer.retract(&receipts[0]).await.unwrap();

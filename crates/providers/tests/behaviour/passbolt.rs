@@ -140,3 +140,34 @@ async fn a_wrong_passphrase_key_or_scheme_fails_without_a_request() {
     ));
     assert_eq!(server.server.requests().len(), 0);
 }
+
+#[tokio::test]
+async fn custom_fields_join_their_two_halves() {
+    let server = server();
+    let secret = r#"{"password": "p", "custom_fields": [
+        {"id": "1", "secret_value": 12345678901234567891},
+        {"id": "2", "secret_key": "a.b", "secret_value": "hidden"},
+        {"id": "3", "secret_value": null}
+    ]}"#;
+    let mut open = vec![
+        json!({"id": "1", "metadata_key": "pin"}),
+        json!({"id": "2"}),
+        json!({"id": "3", "metadata_key": "region", "metadata_value": "eu"}),
+    ];
+    server.server.mock().insert("db", "v5-default", secret).metadata["custom_fields"] = json!(open);
+    let (clients, id) = (server.open().await.unwrap(), Passbolt::id("db"));
+    let whole = read(&clients, &id, "").await.unwrap();
+    assert!(
+        whole.ends_with(r#""custom_fields":{"a.b":"hidden","pin":"12345678901234567891","region":"eu"}}"#)
+    );
+    assert_eq!(read(&clients, &id, "custom_fields.a.b").await.unwrap(), "hidden");
+    assert_eq!(
+        read(&clients, &id, "custom_fields.x").await.unwrap_err().for_optional_read(),
+        ProviderError::not_found()
+    );
+
+    open[2]["metadata_key"] = "pin".into();
+    server.server.mock().insert("db", "v5-default", secret).metadata["custom_fields"] = json!(open);
+    assert!(read(&clients, &id, "custom_fields.pin").await.unwrap_err().message.contains("same name"));
+    assert_eq!(read(&clients, &id, "password").await.unwrap(), "p");
+}

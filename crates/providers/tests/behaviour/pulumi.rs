@@ -150,3 +150,17 @@ async fn a_push_stores_a_secret_also_in_place_of_the_same_plain_text() {
         assert_eq!(entry.inspect(b"other").await, Ok(Found::Foreign));
     }
 }
+
+#[tokio::test]
+async fn an_object_or_a_list_has_none_of_pulumis_wrappers() {
+    let api = with_token();
+    api.server.mock().definition =
+        json!({"values": {"app": {"db": {"hosts": ["a", "b"], "port": 5432}}}}).to_string();
+    let clients = api.world.open("pulumi", &api.spec()).await.unwrap();
+    let expected = r#"{"hosts":["a","b"],"port":5432}"#;
+    assert_eq!(read(&clients, "app.db", "").await.unwrap(), expected);
+    assert_eq!(
+        shown(&clients.reader.get_secret_map(&remote_ref("app", "")).await.unwrap()),
+        json!({"db": expected})
+    );
+}

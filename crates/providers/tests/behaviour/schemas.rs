@@ -155,6 +155,9 @@ impl Style {
             // A required value-or-reference object needs its reference.
             let is_method = path.is_none_or(|path| path.len() == 1);
             let is_sibling = is_method && is_reference(inner) && name != "caProvider" && self.choice != 2;
+            // Barbican's `username` and `password` are required only by a rule of their method.
+            let is_sibling = is_sibling
+                || ["username", "password"].contains(&name.as_str()) && fields.contains_key("authType");
             let is_text = inner["properties"].is_null() && type_of(inner).is_none_or(|kind| kind == "string");
             let is_filled = (self.optional || name == "projectID")
                 && is_text

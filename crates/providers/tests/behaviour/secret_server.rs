@@ -105,8 +105,10 @@ async fn keys_are_ids_paths_or_names_on_any_page() {
     }
     assert_eq!(read(&clients, "99", "none").await, Err(ProviderError::not_found()));
     assert_eq!(clients.reader.get_secret(&remote_ref("99", "Key File")).await.unwrap().expose(), b"\xff");
-    let whole = read(&clients, "99", "").await.unwrap();
-    assert!(whole.starts_with(r#"{"Name":"99","FolderID":1,"ID":32,"SiteID":1,"#), "{whole}");
+    let error = clients.reader.get_secret(&remote_ref("99", "")).await.unwrap_err();
+    assert!(error.to_string().contains("has a binary file"), "{error}");
+    let whole = read(&clients, "2", "").await.unwrap();
+    assert!(whole.starts_with(r#"{"Name":"a b","FolderID":2,"ID":2,"SiteID":1,"#), "{whole}");
     for (key, property, expected) in [
         ("2", "", json!({"n": "2"})),
         ("99", "password", json!({"password": "word"})),
@@ -223,10 +225,17 @@ async fn a_platform_may_redirect_the_health_check_of_a_server() {
 }
 
 #[tokio::test]
-async fn a_new_secret_is_on_the_site_of_the_metadata_or_on_the_first() {
+async fn a_new_secret_is_on_the_site_of_the_metadata_or_of_the_store() {
     let api = api("");
-    let clients = api.open().await;
-    for (name, site, expected) in [("default", 0, 1), ("chosen", 3, 3)] {
+    for (name, store_site, is_unchecked, site, expected) in [
+        ("default", None, false, 0, 1),
+        ("chosen", Some(2), false, 3, 3),
+        ("store", Some(2), true, 0, 2),
+        ("unchecked", None, true, 0, 0),
+    ] {
+        let mut store = api.spec();
+        (store["siteId"], store["disableSiteIDValidation"]) = (json!(store_site), json!(is_unchecked));
+        let clients = api.world.open("secretserver", &store).await.unwrap();
         let mut spec = json!({"folderId": 4, "secretTemplateId": 6});
         if site > 0 {
             spec["siteId"] = site.into();

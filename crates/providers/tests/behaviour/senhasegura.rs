@@ -61,9 +61,9 @@ async fn a_secret_is_a_list_that_extract_flattens() {
     api.1.mock().secrets.insert("db".to_owned(), json!([{"a": "<"}, {"b": "2"}]));
     let clients = api.0.open("senhasegura", &api.spec()).await.unwrap();
     assert_eq!(read(&clients, "db", "").await.unwrap(), "[{\"a\":\"\\u003c\"},{\"b\":\"2\"}]");
-    for (key, expected) in [("db", json!({"a": "<", "b": "2"})), ("missing", json!({}))] {
-        assert_eq!(shown(&clients.reader.get_secret_map(&remote_ref(key, "")).await.unwrap()), expected);
-    }
+    let extract = async |key| clients.reader.get_secret_map(&remote_ref(key, "")).await.map(|it| shown(&it));
+    assert_eq!(extract("db").await, Ok(json!({"a": "<", "b": "2"})));
+    assert_eq!(extract("missing").await, Err(ProviderError::not_found()));
 }
 
 #[tokio::test]

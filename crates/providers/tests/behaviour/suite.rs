@@ -53,9 +53,7 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     let clients = suite.open().await;
     assert!(matches!(clients.reader.validate().await.unwrap(), Validation::Ready | Validation::Unknown));
     assert!(
-        clients.writer.is_none()
-            || listed.operations.contains(&Operation::Push)
-            || subject.key() == "openBao",
+        clients.writer.is_none() || listed.operations.contains(&Operation::Push),
         "the catalog lacks Push"
     );
     suite.shared = suite.has(Feature::SlowLogin).then_some(clients);

@@ -6,7 +6,7 @@ use coffer_sim::mocks::{Mock, Request, delinea, dvls, fortanix, secret_server, s
 
 #[test]
 fn an_unexpected_parameter_makes_a_request_unknown() {
-    let session = format!("/site/{}/secrets/session", BeyondTrustWorkload::SITE);
+    let session = format!("/site/{}/wlc/session", BeyondTrustWorkload::SITE);
     let cases: [(&mut dyn Mock, &str, &str); 7] = [
         (&mut BeyondTrust::default(), "POST", "/BeyondTrust/api/public/v3/Auth/SignAppIn"),
         (&mut BeyondTrustWorkload::default(), "GET", &session),
@@ -23,7 +23,7 @@ fn an_unexpected_parameter_makes_a_request_unknown() {
             body: b"{}".to_vec(),
             ..Request::default()
         };
-        request.headers.insert("bt-secrets-api-version", "2026-04-28".parse().unwrap());
+        request.headers.insert("bt-wlc-api-version", "2026-04-28".parse().unwrap());
         assert!(mock.respond(&request).is_some(), "{path}");
         request.query = "x=1".to_owned();
         assert!(mock.respond(&request).is_none(), "{path}");

@@ -143,3 +143,14 @@ mod peers {
         }
     }
 }
+
+#[tokio::test]
+async fn open_bao_sends_extra_headers_but_none_of_its_own() {
+    let world = World::default();
+    let clients =
+        world.open("openBao", &server(&world, json!({"headers": {"X-Team": "shop"}}))).await.unwrap();
+    read(&clients, "a/b", "k").await.unwrap();
+    assert_eq!(world.network.reset()[0].headers()["x-team"], "shop");
+    let own = server(&world, json!({"headers": {"X-Vault-Token": "other"}}));
+    assert_eq!(world.open("openBao", &own).await.err().unwrap().message, "X-Vault-* headers are not allowed");
+}

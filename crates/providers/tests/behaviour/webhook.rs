@@ -80,7 +80,8 @@ async fn passes_the_suite_with_each_kind_of_authentication() {
     }
 }
 
-/// `cargo xtask conformance providers` runs the same cases on upstream. Null stands for an error.
+/// `cargo xtask conformance providers` runs the same cases on upstream. Null stands for an error. So does a
+/// third item, which marks a list of different values, of which upstream takes the first.
 #[tokio::test]
 async fn json_paths_select_as_upstream() {
     let service = Service::new("bearer");
@@ -90,7 +91,7 @@ async fn json_paths_select_as_upstream() {
     for case in table["cases"].as_array().unwrap() {
         let value = read(&clients, "document", case[0].as_str().unwrap()).await;
         assert_ne!(value, Err(ProviderError::not_found()));
-        assert_eq!(value.as_deref().ok(), case[1].as_str(), "{}", case[0]);
+        assert_eq!(value.as_deref().ok(), case[1].as_str().filter(|_| case[2].is_null()), "{}", case[0]);
     }
     for garbage in ["", "<html>canary", r#"{"a":"canary"#, &"[".repeat(100_000)] {
         service.seed("document", garbage.as_bytes());

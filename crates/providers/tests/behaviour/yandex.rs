@@ -83,6 +83,24 @@ mod lockbox {
     }
 
     #[tokio::test]
+    async fn exchanges_the_token_of_a_service_account_for_its_audience() {
+        let mut cloud = cloud("key");
+        cloud.seed("id", b"value");
+        cloud.spec["auth"] = json!({"workloadIdentity": {
+            "iamServiceAccountID": "account", "tokenExchangeEndpoint": cloud.spec["apiEndpoint"],
+            "serviceAccountRef": cloud.world.service_account("reader", &[], Yandex::SUBJECT),
+        }});
+        assert!(
+            cloud.world.open(cloud.key(), &cloud.spec).await.err().unwrap().message.contains("audiences")
+        );
+        cloud.spec["auth"]["workloadIdentity"]["serviceAccountRef"]["audiences"] = json!(["federation"]);
+        let clients = cloud.world.open(cloud.key(), &cloud.spec).await.unwrap();
+        cloud.expire_tokens();
+        assert_eq!(read(&clients, "id", "entry").await.unwrap(), "value");
+        assert_eq!(*cloud.world.cluster.token_requests.lock(), vec![(vec!["federation".to_owned()], 600); 2]);
+    }
+
+    #[tokio::test]
     async fn a_whole_secret_is_json_with_binary_values_in_base64() {
         let mut cloud = cloud("key");
         cloud.seed("id", b"<old>");

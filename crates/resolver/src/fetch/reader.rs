@@ -94,15 +94,10 @@ impl<'a> Reader<'a> {
         let store = self.store(entry.store.as_deref());
         let connection = self.connection(&store).await?;
         let value = if connection.client.shares_reads() {
-            let document = self.document(store, &connection, &entry.remote, need).await.map_err(|error| {
-                let error = match error {
-                    ProviderError { kind: FailureKind::NotFound, .. } => {
-                        need.interpret(connection.client.missing_value(&entry.remote))
-                    }
-                    other => other,
-                };
-                Error::of_reference(error, &entry.remote, Missing::Key)
-            })?;
+            let document = self
+                .document(store, &connection, &entry.remote, need)
+                .await
+                .map_err(|error| Error::of_reference(error, &entry.remote, Missing::Key))?;
             let root = connection.client.property_root();
             self.select(&connection, document, root, &entry.remote, need, |client, document, remote| {
                 client.value(document, remote)

@@ -44,8 +44,7 @@ impl Resolver {
     ) -> Result<Option<String>, Error> {
         let target = owner.target();
         let namesake = search.secret_uids.get(&(target.namespace.clone(), target.name.clone()));
-        let is_secret = spec.target.manifest.as_ref().is_none_or(|it| it.is_secret());
-        let Some(uid) = namesake.filter(|_| is_secret) else {
+        let Some(uid) = namesake.filter(|_| spec.target.manifest.is_none()) else {
             return Ok(None);
         };
 

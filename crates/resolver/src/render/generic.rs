@@ -79,7 +79,7 @@ impl Inputs<'_> {
     }
 
     fn apply_template(&self, object: &mut Json, template: &Template) -> Result<(), String> {
-        template.check(self.kind.is_secret())?;
+        template.check(false)?;
         let wrap = |(origin, why): (Origin, String)| match origin {
             Origin::Literal => format!("failed to execute literal template: {why}"),
             Origin::Source(SourceKind::Secret) => format!("failed to merge secret template: {why}"),

@@ -157,6 +157,7 @@ fn target(target: declared::Target) -> Result<Target, Error> {
     match &manifest {
         Some(kind) if kind.api_version.is_empty() => Err(invalid("target.manifest.apiVersion is required")),
         Some(kind) if kind.kind.is_empty() => Err(invalid("target.manifest.kind is required")),
+        Some(kind) if let Some(why) = kind.violation() => Err(invalid(why)),
         _ => Ok(Target { name, creation, deletion, immutable, template, manifest }),
     }
 }

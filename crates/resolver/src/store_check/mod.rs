@@ -13,7 +13,7 @@ use coffer_providers::contract::{
     Access, Ambient, Clients, Provider, ProviderContext, ProviderError, RemoteKey, RetrySettings, Scope,
     Services, Validation,
 };
-use coffer_runtime::api::Resource;
+use coffer_runtime::api::{Api, Resource};
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
@@ -23,6 +23,7 @@ use serde_json::Value as Json;
 
 use self::judge::{Attempt, Ending};
 use self::observe::Log;
+use crate::fields::FieldHolds;
 use crate::resolver::Uncounted;
 use crate::stores::Store;
 use crate::stores::access::{Credentials, Recording};
@@ -123,13 +124,14 @@ pub struct Report {
 /// credentials. `None` if the object has no name or its metadata is invalid.
 pub fn run(client: kube::Client, config: Config, object: &Json) -> BoxFuture<'static, Option<Report>> {
     let store = Store::parse(object, object["kind"] == CLUSTER_SECRET_STORES.kind);
+    let holds = FieldHolds::new(Api::new(client.clone()), config.clock.clone());
     let credentials = Credentials::for_command(client);
     let access = Arc::new(Recording::new(Arc::new(credentials)));
-    async move { Some(check(&config, access, &store?).await) }.boxed()
+    async move { Some(check(&config, access, &holds, &store?).await) }.boxed()
 }
 
 /// Logs in to `store` as the operator would, and derives the result of each step from what the provider did.
-async fn check(config: &Config, access: Arc<dyn Access>, store: &Store) -> Report {
+async fn check(config: &Config, access: Arc<dyn Access>, holds: &FieldHolds, store: &Store) -> Report {
     let key = &store.key;
     let namespace = if key.cluster { &config.namespace } else { &key.namespace };
     let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: namespace.clone() };
@@ -140,6 +142,9 @@ async fn check(config: &Config, access: Arc<dyn Access>, store: &Store) -> Repor
     // Validate the spec and log in, without retries. `ending` says how far that got.
     let ending = match validate_spec(store, &scope, &mut warnings) {
         Err(why) => Ending::InvalidSpec(why.to_string()),
+        Ok((provider, _)) if let Err(hold) = holds.check_login(&*provider, store).await => {
+            Ending::InvalidSpec(hold.to_string())
+        }
         Ok((provider, spec)) => {
             let base = Services {
                 access: log.access(access),

@@ -9,6 +9,7 @@ use coffer_http::{
 use coffer_providers::contract::{Access, AccessError, Cause, SecretMap, StaticEnvironment};
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
+use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
 use coffer_types::SecretBytes;
 use serde_json::json;
@@ -125,7 +126,9 @@ async fn expect(
         namespace: "ns".to_owned(),
     };
     let store = json!({"metadata": {"name": "s", "namespace": "ns"}, "spec": {"provider": provider}});
-    let report = check(&config, Arc::new(Cluster), &Store::parse(&store, false).unwrap()).await;
+    let api = Api::new(coffer_sim::api::Server::new(SimClock::new(config.clock.now())).client("user"));
+    let holds = FieldHolds::new(api, config.clock.clone());
+    let report = check(&config, Arc::new(Cluster), &holds, &Store::parse(&store, false).unwrap()).await;
     let letters = report.steps.iter().map(|step| match step.status {
         Status::Passed => 'p',
         Status::Failed => 'f',

@@ -30,7 +30,7 @@ pub use self::cleanup::NoWriter;
 use super::access::{Credentials, Recording};
 use super::reads::Reads;
 use super::store::Store;
-use super::usage::StoreGuard;
+use crate::fields::FieldHolds;
 use crate::{Config, TrustedNamespaces};
 
 /// The age at which a connection is replaced if it used something that no watch covers, such as a token or ConfigMap.
@@ -102,8 +102,9 @@ pub struct Connections {
     ambient: Ambient,
     trusted_namespaces: TrustedNamespaces,
     withholds_identity: AtomicBool,
+    /// Holds the logins and writes of stores that have an unknown field.
+    pub field_holds: Arc<FieldHolds>,
     is_read_only: bool,
-    store_guard: Option<Arc<dyn StoreGuard>>,
     stores: Mutex<HashMap<StoreKey, StoreState>>,
     /// Replaced connections that are not closed yet, by login.
     retired: Arc<Mutex<HashMap<u64, Retired>>>,
@@ -229,8 +230,8 @@ impl Connections {
             ambient: config.ambient.clone(),
             trusted_namespaces: config.trusted_namespaces.clone(),
             withholds_identity: AtomicBool::new(false),
+            field_holds: Arc::new(FieldHolds::new(config.api.clone(), config.clock.clone())),
             is_read_only: config.is_read_only,
-            store_guard: config.store_guard.clone(),
             clock: config.clock.clone(),
             random: config.random.clone(),
             calls: config.calls.clone(),
@@ -366,9 +367,7 @@ impl Connections {
 
     async fn log_in(&self, store: &Store, context: &ProviderContext) -> Result<Clients, ProviderError> {
         let (provider, spec) = self.borrow_provider(store)?;
-        if let Some(guard) = self.store_guard.as_ref().filter(|_| provider.has_built_in_spec()) {
-            guard.check_login(store).await.map_err(ProviderError::config)?;
-        }
+        self.field_holds.check_login(&*provider, store).await.map_err(ProviderError::config)?;
         provider.open(spec, context).await
     }
 
@@ -382,12 +381,8 @@ impl Connections {
             ProviderError::config(format!("the {} provider is read-only", connection.provider.key()))
         })?;
         let reader = connection.client.clone();
-        let permission = match &self.store_guard {
-            Some(guard) => {
-                guard.check_write(store).await.map_err(|hold| ProviderError::retryable(hold.to_string()))
-            }
-            None => Ok(()),
-        };
+        let permission = self.field_holds.check_write(store).await;
+        let permission = permission.map_err(|hold| ProviderError::retryable(hold.to_string()));
         Ok(Writable {
             reader,
             writer: Arc::new(InvalidatingWriter {
@@ -547,7 +542,7 @@ struct InvalidatingWriter {
     writer: Arc<dyn SecretWriter>,
     reads: Arc<Reads>,
     connection: Connection,
-    /// The result of the [`StoreGuard`]. An error fails every step of a push or deletion, but not `identity`, which
+    /// Whether an unknown field holds writes. An error fails every step of a push or deletion, but not `identity`, which
     /// ExternalSecrets use.
     permission: Result<(), ProviderError>,
     is_read_only: bool,
@@ -585,6 +580,10 @@ impl SecretWriter for InvalidatingWriter {
 
     fn has_exact_addresses(&self) -> bool {
         self.writer.has_exact_addresses()
+    }
+
+    fn check_property(&self, property: &str) -> Result<(), ProviderError> {
+        self.writer.check_property(property)
     }
 
     fn stores_keys(&self) -> bool {

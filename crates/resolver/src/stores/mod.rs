@@ -15,4 +15,3 @@ pub use self::access::{Recording, SavedLogin};
 pub use self::connections::{Connection, Connections, NoWriter, Writable};
 pub use self::reads::{Freshness, WINDOW};
 pub use self::store::Store;
-pub use self::usage::StoreGuard;

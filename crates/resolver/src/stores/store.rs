@@ -55,6 +55,8 @@ pub struct Store {
     pub(crate) admits: Vec<Admission>,
     /// The store's `status.capabilities`, such as `ReadWrite`, from its last validation.
     pub capabilities: String,
+    /// The store's `status.fineCapabilities`, such as `GetSecret`, from its last validation.
+    pub methods: Vec<String>,
     /// The conditions of its status.
     pub conditions: Vec<Condition>,
 }
@@ -104,6 +106,7 @@ impl Store {
             refresh_interval: refresh_interval(&spec.refresh_interval),
             admits: spec.conditions.into_iter().map(|condition| admission(&meter, condition)).collect(),
             capabilities: status.capabilities,
+            methods: status.fine_capabilities,
             conditions: status.conditions,
         })
     }

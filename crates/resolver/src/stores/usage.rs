@@ -2,22 +2,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use coffer_model::eso::store::{Namespaces, StoreKey};
 
 use super::Store;
 use super::store::any_admits;
 use crate::{Error, ErrorKind, Resolver};
-
-/// Decides whether a store may be logged in to, and whether anything may be pushed or deleted through it.
-#[async_trait]
-pub trait StoreGuard: Send + Sync {
-    /// Returns an error, which says why, if a login to `store` has to wait.
-    async fn check_login(&self, store: &Store) -> Result<(), Error>;
-
-    /// Returns an error, which says why, if writes to `store` have to wait.
-    async fn check_write(&self, store: &Store) -> Result<(), Error>;
-}
 
 impl Resolver {
     /// Whether a store or generator of this controller class is for this resolver.

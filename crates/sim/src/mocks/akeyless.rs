@@ -51,6 +51,7 @@ impl Akeyless {
         let proven = match body["access-type"].as_str()? {
             "access_key" => body["access-key"] == Self::ACCESS_KEY,
             "k8s" => body["k8s-auth-config-name"] == "cluster" && body["k8s-service-account-token"] == jwt,
+            "jwt" => body["jwt"] == Self::JWT,
             "azure_ad" | "gcp" => body["cloud-id"] == jwt,
             "aws_iam" => {
                 let identity: Value = serde_json::from_str(&decode(&body["cloud-id"])).ok()?;

@@ -19,7 +19,7 @@ pub struct Barbican {
 }
 
 impl Barbican {
-    /// The password of the user `ada`.
+    /// The password of the user `ada`, and the secret of the application credential `app`.
     pub const PASSWORD: &str = "keystone-password";
 
     fn login(&mut self, request: &Request) -> Response {
@@ -27,7 +27,11 @@ impl Barbican {
         let user = json!({"name": "ada", "password": Self::PASSWORD, "domain": domain});
         let identity = json!({"methods": ["password"], "password": {"user": user}});
         let scope = json!({"project": {"name": "shop", "domain": domain}});
-        if request.json() != json!({"auth": {"identity": identity, "scope": scope}}) {
+        let application = json!({
+            "methods": ["application_credential"], "application_credential": {"id": "app", "secret": Self::PASSWORD},
+        });
+        let accepted = [json!({"identity": identity, "scope": scope}), json!({"identity": application})];
+        if !accepted.contains(&request.json()["auth"]) {
             return error(401);
         }
         self.logins += 1;

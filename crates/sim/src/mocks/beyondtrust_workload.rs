@@ -29,10 +29,10 @@ impl Mock for BeyondTrustWorkload {
             |status, error| Response::json(status, &json!({"error": error, "message": "request failed"}));
         let segments = request.segments();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        let path = segments.strip_prefix(&["site", Self::SITE, "secrets"])?;
+        let path = segments.strip_prefix(&["site", Self::SITE, "wlc"])?;
         let folder = |name| request.parameter(name).map(|folder| folder + "/").unwrap_or_default();
         Some(match (request.method.as_str(), path) {
-            _ if request.header("bt-secrets-api-version") != "2026-04-28" => return None,
+            _ if request.header("bt-wlc-api-version") != "2026-04-28" => return None,
             _ if request.bearer() != Self::TOKEN => error(401, "unauthorized"),
             ("GET", ["session"]) => Response::json(200, &json!({})),
             ("GET", ["static"]) if request.parameter("recursive")? == "true" => {

@@ -32,9 +32,11 @@ impl Conjur {
             ["authn", "acme", host @ ..] if host.len() == 1 => {
                 (host, request.body == Self::API_KEY.as_bytes())
             }
-            ["authn-jwt", "cluster", "acme", host @ ..] => {
-                (host, request.form("jwt").as_deref() == Some(Self::JWT))
+            ["authn-iam", "cluster", "acme", host @ ..] if host.len() == 1 => {
+                (host, super::infisical::is_signed_sts_query(&request.json()).is_some())
             }
+            ["authn-jwt" | "authn-azure", "cluster", "acme", host @ ..]
+            | ["authn-gcp", "acme", host @ ..] => (host, request.form("jwt").as_deref() == Some(Self::JWT)),
             ["authn-cert", "cluster", "acme", host @ ..] => {
                 (host, !request.header(Self::CERTIFICATE_HEADER).is_empty())
             }

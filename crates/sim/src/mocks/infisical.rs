@@ -13,6 +13,8 @@ use super::{Mock, Request, Response, SigningKey, stable_id, verify_rs256};
 pub const AWS_KEY: (&str, &str) = ("AKIAMACHINEIDENTITY", "aws-secret-access-key");
 const PROJECT_ID: &str = "project-id";
 
+const CALLER_IDENTITY: &str = "Action=GetCallerIdentity&Version=2011-06-15";
+
 /// The environment `prod` of the project `shop`. Keys of Google and Oracle are [`SigningKey::shared`].
 #[derive(Default)]
 pub struct Infisical {
@@ -163,7 +165,16 @@ pub(super) fn decode(encoded: &Value) -> String {
 
 /// Verifies the Signature Version 4 of a `GetCallerIdentity` request, given as base64 headers and body.
 pub(super) fn is_signed_for_sts(headers: &Value, body: &Value) -> Option<()> {
-    let (headers, body): (Value, _) = (serde_json::from_str(&decode(headers)).ok()?, decode(body));
+    let body = Some(decode(body)).filter(|body| body == CALLER_IDENTITY)?;
+    is_signed(&serde_json::from_str(&decode(headers)).ok()?, "POST", "", &body)
+}
+
+/// Verifies the signed headers of a `GetCallerIdentity` request that has its parameters in the query.
+pub(super) fn is_signed_sts_query(headers: &Value) -> Option<()> {
+    is_signed(headers, "GET", CALLER_IDENTITY, "")
+}
+
+fn is_signed(headers: &Value, method: &str, query: &str, body: &str) -> Option<()> {
     let length = body.len().to_string();
     let header = |name: &str| {
         // The server that forwards the request sets this one.
@@ -179,16 +190,14 @@ pub(super) fn is_signed_for_sts(headers: &Value, body: &Value) -> Option<()> {
         (part("Credential=")?.strip_prefix(AWS_KEY.0)?.strip_prefix('/')?, part("SignedHeaders=")?);
     let lines: Option<String> =
         names.split(';').map(|name| Some(format!("{name}:{}\n", header(name)?))).collect();
-    let canonical = format!("POST\n/\n\n{}\n{names}\n{}", lines?, stable_id(&body));
+    let canonical = format!("{method}\n/\n{query}\n{}\n{names}\n{}", lines?, stable_id(body));
     let message = format!("AWS4-HMAC-SHA256\n{}\n{scope}\n{}", header("x-amz-date")?, stable_id(&canonical));
     let signature =
         scope.split('/').chain([&*message]).fold(format!("AWS4{}", AWS_KEY.1).into_bytes(), |key, text| {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
         });
     let signature: String = signature.iter().map(|byte| format!("{byte:02x}")).collect();
-    let is_call =
-        body == "Action=GetCallerIdentity&Version=2011-06-15" && header("host")?.starts_with("sts.");
-    (is_call && part("Signature=")? == signature).then_some(())
+    (header("host")?.starts_with("sts.") && part("Signature=")? == signature).then_some(())
 }
 
 /// Verifies the signature of a `GetUser` request by the key `tenancy/user/fingerprint`.

@@ -33,6 +33,9 @@ pub struct Yandex {
 }
 
 impl Yandex {
+    /// The ServiceAccount token that the service account `account` trusts.
+    pub const SUBJECT: &str = "yandex-subject-token";
+
     /// An authorized key. Only the ID `key` is accepted.
     pub fn authorized_key(id: &str) -> String {
         let notice = format!("PLEASE DO NOT REMOVE THIS LINE! Yandex.Cloud SA Key ID <{id}>");
@@ -103,6 +106,18 @@ impl Mock for Yandex {
                     200,
                     &json!({"access_token": self.issue(), "expires_in": 43200, "token_type": "Bearer"}),
                 )
+            }
+            "/oauth/token" => {
+                let expected = [
+                    ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
+                    ("subject_token_type", "urn:ietf:params:oauth:token-type:id_token"),
+                    ("subject_token", Self::SUBJECT),
+                    ("audience", "account"),
+                ];
+                match expected.iter().all(|(name, value)| request.form(name).as_deref() == Some(value)) {
+                    true => Response::json(200, &json!({"access_token": self.issue(), "expires_in": 43200})),
+                    false => Response::json(400, &json!({"error": "invalid_grant"})),
+                }
             }
             "/yandex.cloud.endpoint.ApiEndpointService/List" => {
                 request.grpc::<()>()?;

@@ -42,11 +42,6 @@ impl Cluster {
         server.pki().certificate("operator", ACCOUNT, &[], &[]);
         // Only requests from this group are checked against the roles, so those of ESO are not.
         server.pki().certificate("coffer", ACCOUNT, &[Roles::GROUP], &[]);
-        // ESO's role does not allow patching a namespace until `allow_namespace_updates` is called.
-        server.roles().expect_denied(|denial| {
-            let namespace = denial.path.strip_prefix("/api/v1/namespaces/");
-            denial.verb == "patch" && namespace.is_some_and(|name| !name.contains('/'))
-        });
 
         let mut cluster = Self {
             kubectl: server.kubectl(),
@@ -89,7 +84,7 @@ impl Cluster {
         );
     }
 
-    /// Lets ESO's role update namespaces. Later charts allow that, for the finalizers of ClusterExternalSecrets.
+    /// Lets ESO's role update namespaces. The charts of ESO 2 allow that, for the finalizers of ClusterExternalSecrets.
     pub(super) fn allow_namespace_updates(&self) {
         let rule = json!({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["update", "patch"]});
         let patch = json!([{"op": "add", "path": "/rules/-", "value": rule}]).to_string();

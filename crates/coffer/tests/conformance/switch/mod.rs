@@ -41,12 +41,11 @@ fn eso_and_coffer_take_turns_without_changing_a_secret() {
 
     for (index, (operator, team_count)) in TURNS.into_iter().enumerate() {
         match index {
-            // Later versions of ESO cannot work without it.
+            // ESO 2 cannot work without it.
             0 if std::env::var_os(coffer_sim::peers::Eso::VARIABLE).is_some() => {
                 cluster.allow_namespace_updates()
             }
             1 => report(plan_problems(&cluster)),
-            3 => cluster.allow_namespace_updates(),
             6 => remove_finalizers(&cluster),
             _ => {}
         }
@@ -182,7 +181,7 @@ fn remove_finalizers(cluster: &Cluster) {
             !cluster.kubectl.ok(&["get", kind, "-A", "-o=jsonpath={..metadata.finalizers}"]).is_empty()
         })
     };
-    assert_eq!(held(), [true; 4]);
+    assert_eq!(held(), [true, true, true, false]);
     let output = cluster.remove_finalizers();
     // The exit code is 1, because some objects fail on purpose.
     assert_eq!(held(), [false; 4], "{}", output.stderr);

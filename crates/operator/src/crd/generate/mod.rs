@@ -244,8 +244,10 @@ fn generate() -> Vec<Json> {
 fn generated_files_are_current() {
     let crds = generate();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let embedded =
-        (root.join("src/crd/generated.jsonl"), crds.iter().map(|crd| crd.to_string() + "\n").collect());
+    let embedded = (
+        root.join("../resolver/src/fields/crds.jsonl"),
+        crds.iter().map(|crd| crd.to_string() + "\n").collect(),
+    );
     let files =
         crds.iter().map(super::file).map(|(name, text)| (root.join("../../deploy/crds").join(name), text));
     for (path, text) in files.chain([embedded]) {

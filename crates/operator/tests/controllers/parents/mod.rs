@@ -175,11 +175,6 @@ impl Family {
         assert_eq!(status["provisionedNamespaces"], json!(["ns"]));
         assert_eq!(status["failedNamespaces"][0]["namespace"], "ns");
         assert!(status["failedNamespaces"][0]["reason"].as_str().unwrap().contains(reason), "{status}");
-        if self.kind.children == ES {
-            let namespace = self.test.world.api.get("namespaces", "", "ns").unwrap();
-            let finalizers = &namespace["metadata"]["finalizers"];
-            assert_eq!(*finalizers, json!(["externalsecrets.external-secrets.io/ces-app"]));
-        }
     }
 }
 

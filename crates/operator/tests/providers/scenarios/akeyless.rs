@@ -48,7 +48,6 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     }
     scenario.get("version", json!({"key": "/db/password", "version": "1"}));
     scenario.get("property", json!({"key": "/settings", "property": "db.host"}));
-    scenario.get("fails-missing", json!({"key": "/missing"}));
     scenario.extract("object", json!({"key": "/settings"}));
     scenario.find("by-name", json!({"name": {"regexp": "pass"}, "path": "db"}));
     scenario.find("by-tag", json!({"tags": {"ignored": "shop"}}));

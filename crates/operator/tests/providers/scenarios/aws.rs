@@ -23,6 +23,7 @@ pub(crate) fn scenario() -> Scenario {
         "service": "SecretsManager", "region": Moto::REGION, "auth": {"jwt": {"serviceAccountRef": {"name": "app"}}},
     }}));
     operations(&mut scenario, "secret", "AWSCURRENT");
+    scenario.push("property", "password", json!({"remoteKey": PUSHED[2], "property": "a.b"}));
 
     scenario.store("parameters", json!({"aws": {
         "service": "ParameterStore", "region": Moto::REGION,
@@ -68,7 +69,6 @@ fn operations(scenario: &mut Scenario, suffix: &str, version: &str) {
 
     scenario.push(&name("key"), "password", json!({"remoteKey": PUSHED[0]}));
     scenario.push(&name("whole"), "", json!({"remoteKey": PUSHED[1]}));
-    scenario.push(&name("property"), "password", json!({"remoteKey": PUSHED[2], "property": "a.b"}));
     scenario.push(&name("fails-foreign"), "user", json!({"remoteKey": "/app/text"}));
 }
 

@@ -29,6 +29,7 @@ pub(crate) fn scenario() -> Scenario {
     scenario.push("key", "password", json!({"remoteKey": "PUSHED"}));
     scenario.push("whole", "", json!({"remoteKey": "WHOLE"}));
 
+    scenario.differs("capabilities", "Coffer reports that the store can push");
     scenario.differs(
         r"^eso: request GET \S+/secret\?|^coffer: request GET \S+/download\?\S*secrets=",
         "2.9 reads one secret through the download endpoint; 0.16.2 used another",

@@ -48,10 +48,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         "secret all DB_USER=",
         "In 2.9 a project's wildcard replaces a group's variable; in 0.16.2 it did not",
     );
-    scenario.differs(
-        "secret all REGION=",
-        "In 2.9 the first group's wildcard wins; in 0.16.2 the last one's did",
-    );
+    scenario
+        .differs_from_later_versions("secret all REGION=", "the last group's wildcard wins, as in a read");
     vec![scenario]
 }
 

@@ -29,10 +29,13 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.push("key", "password", json!({"remoteKey": "db.pushed"}))["deletionPolicy"] = json!("None");
     scenario.push("fails-whole", "", json!({"remoteKey": "whole"}))["deletionPolicy"] = json!("None");
 
+    scenario.differs("capabilities", "Coffer reports that the store can push");
     scenario.differs(
         r"^eso: request GET \S+/open/4711$|^coffer: request GET \S+/prod(/decrypt)?$",
         "Coffer edits the definition; upstream replaces it with the evaluated values",
     );
+    scenario
+        .differs("secret (nested|object) ", "upstream wraps each member in an object with value and trace");
     vec![scenario]
 }
 

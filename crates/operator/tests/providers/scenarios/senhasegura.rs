@@ -24,6 +24,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("absent", json!({"key": "missing"}));
     scenario.extract("object", json!({"key": "db"}));
     scenario.extract("empty", json!({"key": "missing"}));
+    scenario.differs(" empty ", "the extract of a missing secret is missing; upstream returns no keys");
     vec![scenario]
 }
 

@@ -32,7 +32,11 @@ pub(crate) fn scenario() -> Scenario {
         scenario.get(key, json!({"key": key}));
     }
     for (index, case) in paths()["cases"].as_array().unwrap().iter().enumerate() {
-        let outcome = if case[1].is_null() { "fails" } else { "path" };
+        let outcome = match (&case[1], &case[2]) {
+            (Json::Null, _) => "fails",
+            (_, Json::Null) => "path",
+            _ => "coffer-fails",
+        };
         scenario.get(&format!("{outcome}-{index}"), json!({"key": "document", "property": case[0]}));
     }
     for (name, key, path) in
@@ -53,7 +57,8 @@ pub(crate) fn scenario() -> Scenario {
         r"^coffer: request GET \S*/bearer/(single|whole)",
         "Coffer checks for a foreign value before its first push",
     );
-    scenario.differs("secret path-1[0-3] ", "upstream rounds a number to an integer");
+    scenario.differs("secret path-1[1-3] ", "upstream rounds a number to an integer");
+    scenario.differs("coffer-fails-", "of a list with different values, upstream takes the first");
     scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
     scenario
 }

@@ -14,7 +14,7 @@ mod sts;
 pub(crate) use api::{Api, Failure};
 pub(crate) use key::AccessKey;
 pub(super) use proof::google_subject_token;
-pub(crate) use proof::{infisical_login, vault_login};
+pub(crate) use proof::{conjur_login, infisical_login, vault_login};
 pub(crate) use service::{Service, check_region};
 pub(crate) use session::{Identity, Session};
 pub(crate) use spec::{Auth, JwtAuth, SecretRef};

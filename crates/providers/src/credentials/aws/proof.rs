@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use super::instance::Instance;
 use super::service::default_region;
-use super::{AccessKey, Identity, Service, Session, check_region, sts};
+use super::{AccessKey, Identity, SecretRef, Service, Session, check_region, sts};
 use crate::client::Request;
 use crate::contract::{Cause, ProviderContext, Result};
 use crate::https::escape;
@@ -64,6 +64,14 @@ pub(crate) async fn infisical_login(context: &ProviderContext) -> Result<Json> {
     }))
 }
 
+/// The signed headers of a login with Conjur's `authn-iam`, which repeats the request at the endpoint in `Host`.
+pub(crate) async fn conjur_login(context: &ProviderContext, secret_ref: Option<SecretRef>) -> Result<Json> {
+    let region = default_region(context).unwrap_or(GLOBAL_REGION).to_owned();
+    let session = Session::open(context, Identity { region, secret_ref, ..Identity::default() }).await?;
+    let request = Request::get(query_url(session.region()));
+    Ok(headers(&session.key().await?.sign(request, Service::STS, session.region()).await?).collect())
+}
+
 /// Returns the signed AWS `GetCallerIdentity` request that Google's Workload Identity Federation accepts as proof of an
 /// identity. `source` is a key and its region. Without one, the operator's variables or the instance supply them.
 pub(crate) async fn google_subject_token(
@@ -78,12 +86,17 @@ pub(crate) async fn google_subject_token(
     };
     check_region(&region)?;
 
-    let endpoint = Service::STS.url(&region);
-    let url = format!("{}?Action={}&Version={}", endpoint.trim_end_matches('/'), ACTION.1, sts::VERSION.1);
+    let url = query_url(&region);
     let request = Request::post(&url).header("x-goog-cloud-target-resource", audience);
     let signed = key.sign(request, Service::STS, &region).await?;
     let headers: Json = headers(&signed).map(|(name, value)| json!({"key": name, "value": value})).collect();
     Ok(escape(&json!({"url": url, "method": "POST", "headers": headers}).to_string()).into())
+}
+
+/// The URL of a request that has its parameters in the query.
+fn query_url(region: &str) -> String {
+    let endpoint = Service::STS.url(region);
+    format!("{}?Action={}&Version={}", endpoint.trim_end_matches('/'), ACTION.1, sts::VERSION.1)
 }
 
 async fn instance_region(context: &ProviderContext) -> Result<String> {

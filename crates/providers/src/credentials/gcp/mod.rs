@@ -1,10 +1,12 @@
 //! Google Cloud access tokens.
 
 mod federation;
+mod instance;
 mod login;
 mod spec;
 mod vault;
 
+pub(crate) use instance::instance_id_token;
 pub(crate) use login::Login;
 pub(crate) use spec::{Auth, Federation, SecretRef, WorkloadIdentity};
 pub(crate) use vault::vault_jwt;

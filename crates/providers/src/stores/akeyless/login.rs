@@ -6,12 +6,12 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::LABEL;
-use super::spec::{Auth, Kubernetes};
+use super::spec::{Auth, Jwt, JwtSource, Kubernetes};
 use crate::client::Request;
 use crate::contract::{ProviderContext, Result, config};
-use crate::credentials::aws;
 use crate::credentials::jwt::RsaKey;
-use crate::credentials::oauth::{SUBJECT_TOKEN_SECONDS, metadata_client, rejection, text};
+use crate::credentials::oauth::{SUBJECT_TOKEN_SECONDS, rejection, text};
+use crate::credentials::{aws, gcp};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 use crate::stores::cloud::or;
 
@@ -21,6 +21,9 @@ pub(super) const ACCOUNT_TOKEN_SECONDS: i64 = 600;
 pub(super) async fn resolve(auth: &Auth, context: &ProviderContext) -> Result<SecretBytes> {
     if let Some(auth) = &auth.kubernetes_auth {
         return kubernetes_token(auth, context).await.map(|_| auth.access_id.clone().into());
+    }
+    if let Some(auth) = &auth.jwt_auth {
+        return jwt(auth, context).await.map(|_| auth.access_id.clone().into());
     }
     if let Some(account) = &auth.service_account_ref {
         context.namespace(account.namespace.as_deref())?;
@@ -39,6 +42,9 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Json
             "k8s-service-account-token": BASE64_STANDARD.encode(text(&token)?),
         }));
     }
+    if let Some(auth) = &auth.jwt_auth {
+        return jwt_proof(&auth.access_id, text(&jwt(auth, context).await?)?);
+    }
 
     let [id, kind, parameter] = stored(auth, context).await?;
     let id = text(&id)?;
@@ -51,6 +57,7 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Json
         "api_key" | "access_key" => {
             return Ok(json!({"access-id": id, "access-type": "access_key", "access-key": parameter}));
         }
+        "jwt" => return jwt_proof(id, parameter),
         "aws_iam" => aws_identity(context, auth.service_account_ref.as_ref()).await?,
         "gcp" if auth.service_account_ref.is_some() => {
             return Err(config(
@@ -63,10 +70,27 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Json
         #[cfg(not(feature = "azurekv"))]
         "azure_ad" => return Err(config("azure_ad is not supported in a build without the azurekv feature")),
         "k8s" => return Err(config("kubernetes auth configuration is required")),
-        _ => return Err(config("accessType must be api_key, access_key, aws_iam, azure_ad or gcp")),
+        _ => return Err(config("accessType must be api_key, access_key, jwt, aws_iam, azure_ad or gcp")),
     };
 
     Ok(json!({"access-id": id, "access-type": kind, "cloud-id": BASE64_STANDARD.encode(identity)}))
+}
+
+fn jwt_proof(id: &str, token: &str) -> Result<Json> {
+    if token.is_empty() {
+        return Err(config("missing JWT for Akeyless jwt auth"));
+    }
+    Ok(json!({"access-id": id, "access-type": "jwt", "jwt": token}))
+}
+
+async fn jwt(auth: &Jwt, context: &ProviderContext) -> Result<SecretBytes> {
+    match auth.source()? {
+        JwtSource::Secret(secret) => context.secret_or(secret, "token").await,
+        JwtSource::Account(account) => {
+            let seconds = auth.expiration_seconds.unwrap_or(ACCOUNT_TOKEN_SECONDS);
+            context.service_account_token(account, &account.audiences, seconds).await
+        }
+    }
 }
 
 /// The access ID, the access type and its optional parameter.
@@ -120,13 +144,7 @@ async fn aws_identity(
 /// An ID token of the operator's service account key, or else of the instance.
 async fn google_identity(context: &ProviderContext, audience: &str) -> Result<SecretBytes> {
     let Some(path) = context.variable("GOOGLE_APPLICATION_CREDENTIALS") else {
-        let host = context.variable("GCE_METADATA_HOST").unwrap_or("169.254.169.254");
-        let url = format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/identity");
-        let request = Request::get(url)
-            .header("metadata-flavor", "Google")
-            .query("audience", audience)
-            .query("format", "full");
-        return Ok(metadata_client(context, LABEL)?.send("GetMetadata", request).await?.success()?.body);
+        return gcp::instance_id_token(context, LABEL, audience).await;
     };
 
     let file: Json = serde_json::from_slice(context.read_file(path).await?.expose()).unwrap_or_default();

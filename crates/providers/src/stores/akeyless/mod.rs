@@ -34,16 +34,19 @@ impl StoreBackend for Akeyless {
         ..Selectors::ALL
     }];
     const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
-    const ABSENCE: Evidence = Evidence::LIKE_PROXY;
+    const ABSENCE: Evidence = Evidence::Listing;
     const TESTED: Tested = Tested {
         witness: Witness::Mock,
-        details: "a mock, shared with ESO 0.16.2 except for AWS, Azure, Google Cloud and ServiceAccount logins \
-                  and for paging.",
+        details: "a mock, shared with ESO 0.16.2 except for AWS, Azure, Google Cloud, JWT and ServiceAccount \
+                  logins and for paging.",
     };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
         api::origin(spec.url())?;
+        if let Some(jwt) = &spec.auth.jwt_auth {
+            return check_jwt(&spec.auth, jwt, scope);
+        }
         let require = |field: &str, value: &str| match value {
             "" => Err(config(format!("missing {field}"))),
             _ => Ok(()),
@@ -77,11 +80,30 @@ impl StoreBackend for Akeyless {
         let access_type = Condition::Secret(auth["secretRef"]["accessType"].clone(), |access_type| {
             matches!(access_type, b"aws_iam" | b"azure_ad" | b"gcp")
         });
-        lacks(auth, &["kubernetesAuth", "serviceAccountRef"])
+        lacks(auth, &["kubernetesAuth", "jwtAuth", "serviceAccountRef"])
             .then(|| OwnIdentity::new("authSecretRef.secretRef.accessType").only_if(access_type))
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         api::Api::new(spec, context).await.map(Clients::read_write)
     }
+}
+
+fn check_jwt(auth: &spec::Auth, jwt: &spec::Jwt, scope: &Scope) -> Result<Vec<String>> {
+    if auth.kubernetes_auth.is_some() {
+        return Err(config("only one of kubernetesAuth or jwtAuth may be set"));
+    }
+    if jwt.access_id.is_empty() {
+        return Err(config("missing AccessID for Akeyless jwtAuth"));
+    }
+    scope.check_namespace(match jwt.source()? {
+        spec::JwtSource::Secret(secret) => secret.namespace.as_deref(),
+        spec::JwtSource::Account(account) => account.namespace.as_deref(),
+    })?;
+    let others = [
+        ("secretRef", !auth.secret_ref.access_id.name.is_empty()),
+        ("serviceAccountRef", auth.service_account_ref.is_some()),
+    ];
+    let set = others.into_iter().filter(|(_, is_set)| *is_set);
+    Ok(set.map(|(field, _)| format!("authSecretRef.{field} is ignored because jwtAuth is set")).collect())
 }

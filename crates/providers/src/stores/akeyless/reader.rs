@@ -33,9 +33,7 @@ impl SecretsClient for Api {
         let key = &remote.key;
         let version = if remote.is_latest() { Ok(0) } else { remote.version.parse() };
         let version = version.map_err(|_| config("version must be a number or latest"))?;
-        // Not `NotFound`: upstream applies no deletion policy to this provider.
-        let item =
-            self.describe(key).await?.ok_or_else(|| ProviderError::retryable("item does not exist"))?;
+        let Some(item) = self.describe(key).await? else { return Err(self.absence(key).await) };
         self.content(key, &item.item_type, version).await.map(Document::new)
     }
 
@@ -79,8 +77,11 @@ impl SecretsClient for Api {
         }
         names.retain(|name| name.starts_with(&folder));
         let read = |key| async move {
-            let document = self.fetch(&RemoteKey { key, ..RemoteKey::default() }).await?;
-            Ok(Some(document).filter(|document| !document.content.is_empty()))
+            match self.fetch(&RemoteKey { key, ..RemoteKey::default() }).await {
+                // It was deleted during the search.
+                Err(error) if error.is_not_found() => Ok(None),
+                document => Ok(Some(document?).filter(|document| !document.content.is_empty())),
+            }
         };
         cloud::read_all(pattern.select(names).await?, read).await
     }
@@ -92,6 +93,18 @@ impl SecretsClient for Api {
 }
 
 impl Api {
+    /// The error for an item whose description gave a 404. A proxy's can look the same, so a listing has to agree.
+    async fn absence(&self, key: &str) -> ProviderError {
+        let name = format!("/{}", key.trim_start_matches('/'));
+        match self.list(&name, "", &mut Listing::default()).await {
+            Ok(names) if names.contains(&name) => {
+                ProviderError::retryable("the item is listed, but has no description")
+            }
+            Ok(_) => ProviderError::not_found(),
+            Err(error) => error.context("cannot confirm that the item is absent"),
+        }
+    }
+
     /// The value of an item. Version 0 is the latest.
     pub(super) async fn content(&self, name: &str, kind: &str, version: i32) -> Result<SecretBytes> {
         let versioned = |mut body: Json| {

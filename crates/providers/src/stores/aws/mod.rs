@@ -24,7 +24,7 @@ use crate::budget::Listing;
 use crate::contract::{
     Address, Capabilities, Clients, Document, EventSource, Evidence, Find, NameFilter, Operation,
     OwnIdentity, PropertySupport, ProviderContext, RemoteRef, Result, Scope, SecretMap, Selectors,
-    StoreBackend, Tested, Witness, config,
+    StoreBackend, StoreMethod, Tested, Witness, config,
 };
 use crate::credentials::aws::{Api, Auth, Identity, Service, Session, check_region};
 
@@ -76,6 +76,14 @@ impl StoreBackend for Aws {
             StoreService::ParameterStore => 1,
             StoreService::CertificateManager => 2,
         }]
+    }
+
+    fn lacks(spec: &Spec) -> &'static [StoreMethod] {
+        if matches!(spec.service, StoreService::CertificateManager) {
+            &[StoreMethod::GetSecretMap]
+        } else {
+            &[]
+        }
     }
 
     fn own_identity(spec: &Json) -> Option<OwnIdentity> {

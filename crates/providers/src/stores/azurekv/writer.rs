@@ -14,7 +14,9 @@ use serde_json::{Value as Json, json};
 use super::client::{Client, Kind, Object, bundle, failure};
 use super::jwk;
 use crate::client::{Method, Request};
-use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{
+    Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, config, reject_property,
+};
 use crate::credentials::azure::certificates;
 use crate::stores::cloud::{self, Tags};
 use crate::stores::location::backend;
@@ -48,6 +50,10 @@ impl SecretWriter for Client {
 
     fn version_prefix(&self) -> Option<&'static str> {
         Some("")
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

@@ -8,7 +8,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
 use serde_json::{Value as Json, json};
 
-use super::Spec;
+use super::spec::{Login, Method, Spec};
 use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::TokenCache;
@@ -30,20 +30,7 @@ struct Session {
 
 impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        let user = match &spec.auth.username.secret_ref {
-            Some(selector) if spec.auth.username.value.is_empty() => context.secret(selector).await?,
-            _ => spec.auth.username.value.into(),
-        };
-        let password = context.secret(&spec.auth.password.secret_ref).await?;
-        if spec.domain_name.is_empty() {
-            return Err(config("domainName is required to log in with a user name"));
-        }
-        let domain = json!({"name": spec.domain_name});
-        let user = json!({"name": utf8(&user)?, "password": utf8(&password)?, "domain": domain});
-        let mut auth = json!({"identity": {"methods": ["password"], "password": {"user": user}}});
-        if !spec.tenant_name.is_empty() {
-            auth["scope"] = json!({"project": {"name": spec.tenant_name, "domain": domain}});
-        }
+        let auth = credentials(&spec, context).await?;
         let api = Self {
             http: context.http("Barbican", Options::default())?,
             login: Request::post(token_url(&spec.auth_url)?).json(&json!({"auth": auth})),
@@ -94,6 +81,36 @@ impl Api {
                 && (region.is_empty() || endpoint["region"] == region || endpoint["region_id"] == region)
         })?;
         Some(found["url"].as_str()?.trim_end_matches('/').trim_end_matches("/v1").to_owned())
+    }
+}
+
+/// The member `auth` of the request for a token.
+async fn credentials(spec: &Spec, context: &ProviderContext) -> Result<Json> {
+    let Login { method, name, secret } = spec.auth.login()?;
+    let name = match &name.secret_ref {
+        Some(selector) if name.value.is_empty() => context.secret(selector).await?,
+        _ => name.value.clone().into(),
+    };
+    let secret = context.secret(secret).await?;
+    let (name, secret) = (utf8(&name)?, utf8(&secret)?);
+
+    match method {
+        // An application credential has its own scope, and Keystone rejects a request for one.
+        Method::Application => Ok(json!({"identity": {
+            "methods": ["application_credential"], "application_credential": {"id": name, "secret": secret},
+        }})),
+        Method::Password if spec.domain_name.is_empty() => {
+            Err(config("domainName is required to log in with a user name"))
+        }
+        Method::Password => {
+            let domain = json!({"name": spec.domain_name});
+            let user = json!({"name": name, "password": secret, "domain": domain});
+            let mut auth = json!({"identity": {"methods": ["password"], "password": {"user": user}}});
+            if !spec.tenant_name.is_empty() {
+                auth["scope"] = json!({"project": {"name": spec.tenant_name, "domain": domain}});
+            }
+            Ok(auth)
+        }
     }
 }
 

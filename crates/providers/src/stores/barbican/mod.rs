@@ -10,7 +10,7 @@ pub use spec::Spec;
 use super::support::require_namespace;
 use crate::contract::{
     Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, Selectors, StoreBackend,
-    Support, Tested, Witness, config,
+    Support, Tested, Witness,
 };
 
 /// The `barbican` provider.
@@ -30,17 +30,15 @@ impl StoreBackend for Barbican {
     const ABSENCE: Evidence = Evidence::OwnError;
     const TESTED: Tested = Tested {
         witness: Witness::RealServer,
-        details: "Barbican 23 with Keystone 30; region selection and token renewal only against a mock.",
+        details: "Barbican 23 with Keystone 30; application credentials, region selection and token renewal \
+                  only against a mock.",
     };
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
-        let spec::Auth { username, password } = &spec.auth;
         keystone::token_url(&spec.auth_url)?;
-        if username.value.is_empty() && username.secret_ref.is_none() {
-            return Err(config("auth.username requires either value or secretRef"));
-        }
-        for selector in username.secret_ref.iter().chain([&password.secret_ref]) {
+        let login = spec.auth.login()?;
+        for selector in login.name.secret_ref.iter().chain([login.secret]) {
             require_namespace(scope, selector.namespace.as_deref())?;
         }
         Ok(Vec::new())

@@ -78,10 +78,15 @@ impl Api {
 
     /// Sends a request in the session and requires success. Error bodies are free text, so none is quoted.
     pub(super) async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
+        self.respond(call, request).await?.success()
+    }
+
+    /// Sends a request in the session, and returns the response whatever its status.
+    pub(super) async fn respond(&self, call: &'static str, request: Request) -> Result<Response> {
         let send = |cookies: &SecretBytes| {
             self.http.send(call, request.clone().secret_header("cookie", cookies.expose()))
         };
-        send_with_token(&self.cookies, || self.sign_in(), send).await?.0.success()
+        Ok(send_with_token(&self.cookies, || self.sign_in(), send).await?.0)
     }
 
     pub(super) async fn ensure_session(&self) -> Result<()> {

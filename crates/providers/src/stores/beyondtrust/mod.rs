@@ -10,8 +10,8 @@ pub use spec::Spec;
 
 use super::unverified;
 use crate::contract::{
-    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, StoreBackend, Tested,
-    Witness, config,
+    Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, StoreBackend, StoreMethod,
+    Tested, Witness, config,
 };
 
 const NO_AUTH: &str = "set auth.apiKey, or both auth.clientId and auth.clientSecret";
@@ -40,6 +40,7 @@ impl StoreBackend for BeyondTrust {
         if !(0..=300).contains(&server.client_time_out_seconds) {
             return Err(config("clientTimeOutSeconds must be between 1 and 300"));
         }
+        server.only_kind()?;
         let login = match (&auth.api_key, &auth.client_id, &auth.client_secret) {
             (Some(key), ..) => vec![("apiKey", key)],
             (None, Some(id), Some(secret)) => vec![("clientId", id), ("clientSecret", secret)],
@@ -60,6 +61,10 @@ impl StoreBackend for BeyondTrust {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.server.api_url.clone())
+    }
+
+    fn lacks(_: &Spec) -> &'static [StoreMethod] {
+        &[StoreMethod::GetSecretMap, StoreMethod::DeleteSecret]
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -4,7 +4,8 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
-use super::api::{Api, titled};
+use super::api::{Api, listed, titled};
+use super::spec::Kind;
 use crate::client::Method;
 use crate::contract::{
     Document, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -16,7 +17,8 @@ use crate::stores::cloud::{malformed, or, string};
 impl SecretsClient for Api {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
         let separator = or(&self.server.separator, "/");
-        let is_secret = self.server.retrieval_type.eq_ignore_ascii_case("SECRET");
+        let (kind, key) = self.server.split(key)?;
+        let is_secret = kind == Kind::Secret;
         let (path, name) = key.rsplit_once(separator).unwrap_or((key, key));
         let path = path.trim();
         let name = name.trim();
@@ -56,11 +58,14 @@ impl Api {
             .query("title", title)
             .query("separator", separator)
             .query("decrypt", &self.server.decrypt.to_string());
-        let secret = titled(&self.send("GetSecret", request).await?, title)?;
-        // Not `NotFound`: upstream applies no deletion policy to this provider.
-        let missing =
-            || ProviderError::retryable(format!("secret {title:?} was not found in {path:?}")).absent();
-        let secret = secret.ok_or_else(missing)?;
+        let response = self.send("GetSecret", request).await?;
+        if listed(&response)?.is_empty() {
+            return Err(ProviderError::not_found());
+        }
+        // Not `NotFound`: upstream has read a secret with a similar title, and its Secret must not be deleted.
+        let similar =
+            || config(format!("no secret in {path:?} has the title {title:?}; use its full title")).absent();
+        let secret = titled(&response, title)?.ok_or_else(similar)?;
         let id = segment(string(&secret, "Id")?)?;
         if !secret["SecretType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("FILE")) {
             // Only with `decrypt: false` may the server leave the value out.
@@ -78,7 +83,12 @@ impl Api {
         self.context.allow_effect("each read checks the password out and in, after which it may change")?;
         let request = self.request(Method::GET, "ManagedAccounts");
         let request = request.query("systemName", system).query("accountName", account);
-        let account: Json = self.send("GetManagedAccount", request).await?.json()?;
+        let response = self.respond("GetManagedAccount", request).await?;
+        let is_absent = |message: String| message.eq_ignore_ascii_case("Managed Account not found");
+        if response.status == 404 && response.json().is_ok_and(is_absent) {
+            return Err(ProviderError::not_found());
+        }
+        let account: Json = response.success()?.json()?;
         let id = |field| account[field].as_u64().ok_or_else(|| malformed(field));
         let body = json!({
             "SystemID": id("SystemId")?, "AccountID": id("AccountId")?,

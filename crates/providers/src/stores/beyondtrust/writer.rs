@@ -6,7 +6,9 @@ use serde_json::{Value as Json, json};
 
 use super::api::{Api, listed, titled};
 use crate::client::Method;
-use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config, parse};
+use crate::contract::{
+    Address, Destination, Found, Push, PushRef, Result, SecretWriter, config, parse, reject_property,
+};
 use crate::credentials::identifiers::is_uuid;
 use crate::https::segment;
 use crate::stores::cloud::{or, string, utf8};
@@ -41,6 +43,10 @@ impl Metadata {
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let metadata = Metadata::of(push.metadata)?;
         let value = push.bytes()?;
@@ -144,12 +150,17 @@ impl Api {
         Ok(compact(body))
     }
 
-    /// The escaped ID of the first folder with this name.
+    /// The escaped ID of the one folder with this name.
     async fn folder(&self, name: &str) -> Result<String> {
         let folders =
             listed(&self.send("ListFolders", self.versioned(Method::GET, "secrets-safe/folders/")).await?)?;
-        let folder = folders.iter().find(|folder| folder["Name"] == name);
-        segment(string(folder.ok_or_else(|| config(format!("folder {name:?} was not found")))?, "Id")?)
+        match Vec::from_iter(folders.iter().filter(|folder| folder["Name"] == name))[..] {
+            [folder] => segment(string(folder, "Id")?),
+            [] => Err(config(format!("folder {name:?} was not found"))),
+            _ => Err(config(format!(
+                "several folders are named {name:?}; give the wanted one a name of its own"
+            ))),
+        }
     }
 }
 

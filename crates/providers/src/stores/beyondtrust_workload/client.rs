@@ -49,7 +49,7 @@ impl Client {
         let is_read = method == Method::GET;
         let mut request = Request::new(method, format!("{}/{path}", self.base))
             .bearer(&self.token)
-            .header("bt-secrets-api-version", API_VERSION)
+            .header("bt-wlc-api-version", API_VERSION)
             .header("content-type", "application/json")
             .header("accept", "application/json");
         for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {

@@ -31,7 +31,7 @@ impl StoreBackend for BeyondTrustWorkload {
     const ABSENCE: Evidence = Evidence::LIKE_PROXY;
     const TESTED: Tested = Tested {
         witness: Witness::Mock,
-        details: "only a mock written from the source of ESO 2.9; no other client has used it.",
+        details: "only a mock written from the source of ESO 3.0; no other client has used it.",
     };
     type Spec = Spec;
 
@@ -54,8 +54,11 @@ fn base_url(spec: &Spec) -> Result<String> {
     if !api_url.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some("https")) {
         return Err(config("invalid apiUrl: it must be an HTTPS address"));
     }
+    if api_url.contains(['?', '#']) {
+        return Err(config("invalid apiUrl: it must not have a query or a fragment"));
+    }
     if !is_uuid(site_id) {
         return Err(config("invalid siteId: it must be a UUID"));
     }
-    Ok(format!("{}/{site_id}/secrets", api_url.trim_end_matches('/')))
+    Ok(format!("{}/{site_id}/wlc", api_url.trim_end_matches('/')))
 }

@@ -12,7 +12,7 @@ use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{
     Address, Cause, Destination, Document, FailureKind, Find, Found, Leftover, ProviderContext,
     ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    SecretsClient, Validation, config, reject_property,
 };
 use crate::credentials::Trust;
 use crate::pattern::NamePattern;
@@ -201,6 +201,10 @@ impl SecretsClient for Client {
 impl SecretWriter for Client {
     fn recognizes_values(&self) -> bool {
         true
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

@@ -12,13 +12,17 @@ use super::spec::{Login, Spec};
 use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::oauth::{Grant, text};
-use crate::credentials::{TokenCache, Trust};
+use crate::credentials::{TokenCache, Trust, aws, azure, gcp};
 use crate::https::segment;
 use crate::stores::support::send_with_token;
 
 /// How long a token is used. By default, Conjur's tokens expire after eight minutes.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(6 * 60);
 const JWT_SECONDS: i64 = 600;
+/// The audience that `authn-azure` expects of a managed identity's token.
+const AZURE_RESOURCE: &str = "https://management.azure.com/";
+/// The provider label of call metrics.
+const LABEL: &str = "Conjur";
 
 pub(super) struct Api {
     http: HttpClient,
@@ -37,7 +41,7 @@ impl Api {
             let certificate = context.secret(&auth.client_cert_ref).await?;
             tls.identity = Some((certificate.expose().to_vec(), context.secret(&auth.client_key_ref).await?));
         }
-        let http = context.http("Conjur", tls.into())?;
+        let http = context.http(LABEL, tls.into())?;
         let token = TokenCache::new(context.clock().clone());
         let api =
             Self { http, spec, loading: tokio::sync::Mutex::default(), context: context.clone(), token };
@@ -69,7 +73,8 @@ impl Api {
     }
 
     async fn login(&self) -> Result<Grant> {
-        let response = self.http.send("Login", self.login_request().await?.idempotent(true)).await?;
+        let response =
+            self.http.send("Login", Box::pin(self.login_request()).await?.idempotent(true)).await?;
         let response = success(response).map_err(|error| error.context("authentication failed"))?;
         if !response.json::<Json>()?["signature"].is_string() {
             return Err(response.malformed());
@@ -77,7 +82,7 @@ impl Api {
         Ok((BASE64_STANDARD.encode(&response.body).into(), Some(TOKEN_LIFETIME)))
     }
 
-    /// Builds the request that exchanges the store's API key, JWT or client certificate for a Conjur token.
+    /// Builds the request that exchanges the store's credentials for a Conjur token.
     async fn login_request(&self) -> Result<Request> {
         let context = &self.context;
         let account = segment(self.account()?)?;
@@ -110,15 +115,38 @@ impl Api {
                 Ok(request(&authenticator, &auth.host_id)?.form(&[("jwt", text(&jwt)?)]))
             }
             Login::Cert(auth) => {
-                let prefix =
-                    if auth.host_id.is_empty() || auth.host_id.starts_with("host/") { "" } else { "host/" };
-                request(
-                    &format!("authn-cert/{}", service_path(&auth.service)?),
-                    &format!("{prefix}{}", auth.host_id),
-                )
+                request(&format!("authn-cert/{}", service_path(&auth.service)?), &host(&auth.host_id))
+            }
+            Login::Iam(auth) => {
+                let headers = aws::conjur_login(context, auth.secret_ref.clone()).await?;
+                let authenticator = format!("authn-iam/{}", service_path(&auth.service)?);
+                Ok(request(&authenticator, &host(&auth.host_id))?.json(&headers))
+            }
+            Login::Azure(auth) => {
+                let jwt = match &auth.service_account_ref {
+                    Some(account) => {
+                        context.service_account_token(account, &account.audiences, JWT_SECONDS).await?
+                    }
+                    None => azure::managed_identity_token(context, &auth.client_id, AZURE_RESOURCE).await?.0,
+                };
+                let authenticator = format!("authn-azure/{}", service_path(&auth.service)?);
+                Ok(request(&authenticator, &host(&auth.host_id))?.form(&[("jwt", text(&jwt)?)]))
+            }
+            Login::Gcp(auth) => {
+                let audience = format!("conjur/{}/{}", auth.account, host(&auth.host_id));
+                let jwt = match &auth.secret_ref {
+                    Some(stored) => context.secret(&stored.jwt).await?,
+                    None => gcp::instance_id_token(context, LABEL, &audience).await?,
+                };
+                Ok(request("authn-gcp", "")?.form(&[("jwt", text(&jwt)?)]))
             }
         }
     }
+}
+
+/// The name under which the host with this ID logs in, or "" for none.
+fn host(id: &str) -> String {
+    if id.is_empty() || id.starts_with("host/") { id.to_owned() } else { format!("host/{id}") }
 }
 
 /// Converts a service ID to a path segment. Upstream does not escape it, so one with a slash is already written as

@@ -11,8 +11,8 @@ pub use spec::Spec;
 
 use super::cloud::check_namespaces;
 use crate::contract::{
-    Address, Capabilities, Clients, Evidence, Operation, ProviderContext, Result, Scope, Selectors,
-    StoreBackend, Support, Tested, Witness, config,
+    Address, Capabilities, Clients, Evidence, Operation, OwnIdentity, ProviderContext, Result, Scope,
+    Selectors, StoreBackend, StoreMethod, Support, Tested, Witness, config, first, lacks,
 };
 
 const NO_JWT: &str = "must specify Auth.Jwt.SecretRef or Auth.Jwt.ServiceAccountRef";
@@ -30,8 +30,8 @@ impl StoreBackend for Conjur {
     const ABSENCE: Evidence = Evidence::LIKE_DENIAL;
     const TESTED: Tested = Tested {
         witness: Witness::Mock,
-        details: "a mock, shared with ESO 0.16.2 except for pushes and for certificate and ServiceAccount \
-                  logins.",
+        details: "a mock, shared with ESO 0.16.2 except for pushes and for certificate, ServiceAccount \
+                  and cloud logins.",
     };
     type Spec = Spec;
 
@@ -49,7 +49,7 @@ impl StoreBackend for Conjur {
         let references = match spec.auth.login()? {
             Login::ApiKey(auth) => {
                 require("ApiKey.Account", &auth.account)?;
-                [
+                vec![
                     ("Auth.Apikey.UserRef", auth.user_ref.namespace.as_deref()),
                     ("Auth.Apikey.ApiKeyRef", auth.api_key_ref.namespace.as_deref()),
                 ]
@@ -62,7 +62,7 @@ impl StoreBackend for Conjur {
                 if secret.is_none() && account.is_none() {
                     return Err(config(NO_JWT));
                 }
-                [
+                vec![
                     ("Auth.Jwt.SecretRef", secret.and_then(|secret| secret.namespace.as_deref())),
                     ("Auth.Jwt.ServiceAccountRef", account.and_then(|account| account.namespace.as_deref())),
                 ]
@@ -72,10 +72,37 @@ impl StoreBackend for Conjur {
                 require("Cert.ServiceID", &auth.service)?;
                 require("Cert.ClientCertRef.Name", &auth.client_cert_ref.name)?;
                 require("Cert.ClientKeyRef.Name", &auth.client_key_ref.name)?;
-                [
+                vec![
                     ("Auth.Cert.ClientCertRef", auth.client_cert_ref.namespace.as_deref()),
                     ("Auth.Cert.ClientKeyRef", auth.client_key_ref.namespace.as_deref()),
                 ]
+            }
+            Login::Iam(auth) => {
+                if !auth.insecure && !spec.url.to_lowercase().starts_with("https://") {
+                    return Err(config("with auth.iam, url must use HTTPS unless auth.iam.insecure is true"));
+                }
+                require("IAM.Account", &auth.account)?;
+                require("IAM.ServiceID", &auth.service)?;
+                require("IAM.HostID", &auth.host_id)?;
+                let secrets = auth.secret_ref.iter().flat_map(|key| {
+                    [&key.access_key_id, &key.secret_access_key].into_iter().chain(&key.session_token)
+                });
+                secrets.map(|secret| ("Auth.IAM.SecretRef", secret.namespace.as_deref())).collect()
+            }
+            Login::Azure(auth) => {
+                require("Azure.Account", &auth.account)?;
+                require("Azure.ServiceID", &auth.service)?;
+                require("Azure.HostID", &auth.host_id)?;
+                let namespace = auth.service_account_ref.as_ref().and_then(|it| it.namespace.as_deref());
+                vec![("Auth.Azure.ServiceAccountRef", namespace)]
+            }
+            Login::Gcp(auth) => {
+                require("GCP.Account", &auth.account)?;
+                require("GCP.HostID", &auth.host_id)?;
+                vec![(
+                    "Auth.GCP.SecretRef.JWT",
+                    auth.secret_ref.as_ref().and_then(|it| it.jwt.namespace.as_deref()),
+                )]
             }
         };
         check_namespaces(scope, &references).map(|()| Vec::new())
@@ -83,6 +110,20 @@ impl StoreBackend for Conjur {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.api_url())
+    }
+
+    fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
+        let method = first(&spec["auth"], &["iam", "azure", "gcp"])?;
+        let (reference, field) = match method {
+            "iam" => ("secretRef", "auth.iam without secretRef"),
+            "azure" => ("serviceAccountRef", "auth.azure without serviceAccountRef"),
+            _ => ("secretRef", "auth.gcp without secretRef"),
+        };
+        lacks(&spec["auth"][method], &[reference]).then(|| OwnIdentity::new(field))
+    }
+
+    fn lacks(_: &Spec) -> &'static [StoreMethod] {
+        &[StoreMethod::DeleteSecret]
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

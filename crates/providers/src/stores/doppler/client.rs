@@ -10,7 +10,7 @@ use super::api::Api;
 use crate::client::Response;
 use crate::contract::{
     Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
-    SecretMap, SecretWriter, SecretsClient, Validation,
+    SecretMap, SecretWriter, SecretsClient, Validation, reject_property,
 };
 use crate::pattern::NamePattern;
 use crate::stores::cloud::{members, utf8};
@@ -58,6 +58,10 @@ impl SecretsClient for Api {
 impl SecretWriter for Api {
     fn recognizes_values(&self) -> bool {
         true
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

@@ -21,8 +21,7 @@ pub struct Doppler;
 #[async_trait]
 impl StoreBackend for Doppler {
     const KEY: &'static str = "doppler";
-    /// Upstream reports the store as read-only although it can push.
-    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] =
         &[Selectors { name: Support::Applied, path: Support::Applied, ..Selectors::KEY_ONLY }];
     const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];

@@ -39,18 +39,26 @@ impl Api {
             key: context.secret(&spec.auth.secret_ref.app_id).await?,
             secret: context.secret(&spec.auth.secret_ref.app_secret).await?,
             token: TokenCache::new(context.clock().clone()),
-            vault: uuid(&spec.vault),
+            vault: None,
         };
         api.token.get(api.login()).await?;
-        if api.vault.is_none() && !spec.vault.is_empty() {
-            let mut vaults = api.list("ListVaults", "", &[]).await?;
-            vaults.retain(|vault| vault["name"] == spec.vault);
-            let [vault] = &vaults[..] else {
-                return Err(config(format!("found {} vaults named {:?}", vaults.len(), spec.vault)));
-            };
-            api.vault = Some(segment(string(vault, "id")?)?);
+        if !spec.vault.is_empty() {
+            api.vault = Some(api.vault_id(&spec.vault).await?);
         }
         Ok(api)
+    }
+
+    /// The ID of the vault with this name or UUID. A missing vault never counts as a missing entry.
+    pub(super) async fn vault_id(&self, name: &str) -> Result<String> {
+        if let Some(id) = uuid(name) {
+            return Ok(id);
+        }
+        let mut vaults = self.list("ListVaults", "", &[]).await?;
+        vaults.retain(|vault| vault["name"] == name);
+        let [vault] = &vaults[..] else {
+            return Err(config(format!("found {} vaults named {name:?}", vaults.len())));
+        };
+        segment(string(vault, "id")?)
     }
 
     /// All pages of a listing below `/vault`, omitting empty parameters.

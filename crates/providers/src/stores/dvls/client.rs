@@ -9,6 +9,7 @@ use crate::client::Method;
 use crate::contract::{
     Address, Destination, Document, FailureKind, Found, Leftover, ProviderError, Push, PushRef, Receipt,
     RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    reject_property,
 };
 use crate::https::segment;
 use crate::stores::cloud::{malformed, or, string, utf8};
@@ -36,15 +37,27 @@ fn properties(entry: &Json) -> Option<&'static [(&'static str, &'static str)]> {
 }
 
 impl Api {
-    /// Resolves a remote key to the IDs of a vault and an entry. The key is `VAULT_ID/ENTRY_ID` if the store names no
-    /// vault, and otherwise an entry's ID or its `FOLDER/NAME`. `None` if only entries with similar names exist.
-    async fn locate(&self, key: &str) -> Result<Option<Location>> {
-        let Some(vault) = self.vault.clone() else {
-            let ids = key.split_once('/').and_then(|(vault, entry)| uuid(vault).zip(uuid(entry)));
-            let invalid =
-                || config(format!("invalid key format: expected '<vault-id>/<entry-id>', got {key:?}"));
-            return ids.map(|(vault, entry)| Some(Location { vault, entry })).ok_or_else(invalid);
+    /// Splits a remote key into the ID of its vault and the rest. If the store names no vault, the key starts with the
+    /// name or the ID of one.
+    async fn split<'a>(&self, key: &'a str) -> Result<(String, &'a str)> {
+        if let Some(vault) = &self.vault {
+            return Ok((vault.clone(), key));
+        }
+        let separators = ['/', '\\'];
+        let is_complete = |_: &(&str, &str)| key.split(separators).all(|part| !part.trim().is_empty());
+        let Some((vault, rest)) = key.split_once(separators).filter(is_complete) else {
+            return Err(config(format!("invalid key format: expected '<vault>/<entry>', got {key:?}")));
         };
+        if rest.split_once(separators).is_some_and(|(first, _)| uuid(first).is_some()) {
+            return Err(config(format!(
+                "invalid key format: nothing may follow the entry's UUID in {key:?}"
+            )));
+        }
+        Ok((self.vault_id(vault.trim()).await?, rest))
+    }
+
+    /// Resolves an entry's ID or its `FOLDER/NAME` in `vault`. `None` if only entries with similar names exist.
+    async fn locate(&self, vault: String, key: &str) -> Result<Option<Location>> {
         if let Some(entry) = uuid(key) {
             return Ok(Some(Location { vault, entry }));
         }
@@ -90,7 +103,8 @@ impl Api {
     }
 
     async fn read(&self, key: &str, if_similar: ProviderError) -> Result<(Location, Json)> {
-        let location = self.locate(key).await?.ok_or(if_similar)?;
+        let (vault, entry) = self.split(key).await?;
+        let location = self.locate(vault, entry).await?.ok_or(if_similar)?;
         let entry: Json = self.entry("GetEntry", Method::GET, &location, None).await?.json()?;
         if string(&entry, "type").map(|_| properties(&entry))?.is_none() {
             return Err(config(format!("entry {key:?} is not a supported type of credential")));
@@ -134,6 +148,10 @@ impl SecretWriter for Api {
         true
     }
 
+    fn check_property(&self, property: &str) -> Result<()> {
+        if property == "password" { Ok(()) } else { reject_property(property) }
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let key = &push.remote.key;
         let value = push.text()?;
@@ -159,12 +177,11 @@ impl SecretWriter for Api {
 
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let canonical = |id: &str| id.replace('-', "").to_lowercase();
-        let (vault, entry) = match self.locate(&remote.key).await {
-            Ok(Some(Location { vault, entry })) => (vault, canonical(&entry)),
+        let (vault, key) = self.split(&remote.key).await?;
+        let entry = match self.locate(vault.clone(), key).await {
+            Ok(Some(Location { entry, .. })) => canonical(&entry),
             // A push to a missing entry fails, so no receipt has this address.
-            Ok(None) | Err(ProviderError { kind: FailureKind::NotFound, .. }) => {
-                (self.vault.clone().unwrap_or_default(), remote.key.clone())
-            }
+            Ok(None) | Err(ProviderError { kind: FailureKind::NotFound, .. }) => key.to_owned(),
             Err(error) => return Err(error),
         };
         Ok(Address::new(backend("dvls", &self.base, &[("vault", &canonical(&vault))]), entry, ""))

@@ -11,7 +11,7 @@ use crate::references::SecretKeySelector;
 pub struct Spec {
     /// The server's address.
     pub(super) server_url: String,
-    /// The vault's name or UUID.
+    /// The vault's name or UUID. Without it, each key starts with its vault.
     #[serde(default)]
     pub(super) vault: String,
     /// Allows an HTTP address.

@@ -14,7 +14,7 @@ use super::spec::SecretType;
 use crate::client::{Method, PAGE_LIMIT, Response};
 use crate::contract::{
     Address, Destination, Found, ProviderContext, ProviderError, Push, PushRef, Result, SecretWriter,
-    Validation,
+    Validation, reject_property,
 };
 use crate::https::segment;
 use crate::stores::location::backend;
@@ -125,6 +125,10 @@ impl Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let value = write_only::value(push)?;
         let existing = self.secret(&push.remote.key).await?;

@@ -110,7 +110,7 @@ impl Client {
         Ok(None)
     }
 
-    /// The matching variables of `owners`. A scoped one replaces an earlier one, and a wildcard one does not.
+    /// The matching variables of `owners`. As in a single read, a later owner wins, and then a scoped variable.
     async fn matches(
         &self,
         owners: Vec<String>,
@@ -124,7 +124,7 @@ impl Client {
             let mut scoped = budget::Found::default();
             for Variable { key, value, environment_scope: scope } in variables {
                 let applies = match is_wildcard(&scope) {
-                    true => !found.contains_key(&key),
+                    true => !scoped.contains_key(&key),
                     false => is_wildcard(environment) || scope == environment,
                 };
                 if applies && pattern.matches(&key).await? {
@@ -202,9 +202,9 @@ impl SecretsClient for Client {
             return Err(config("'find.name' is mandatory"));
         }
         let pattern = NamePattern::of(find).await?;
-        let mut found = self.matches(self.groups().await?, environment, &pattern).await?;
-        found.extend(self.matches(Vec::from_iter(self.project()?), environment, &pattern).await?);
-        Ok(found)
+        let mut owners = self.groups().await?;
+        owners.extend(self.project()?);
+        self.matches(owners, environment, &pattern).await
     }
 
     async fn validate(&self) -> Result<Validation> {

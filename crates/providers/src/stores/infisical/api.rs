@@ -31,9 +31,31 @@ pub(super) struct Secret {
     secret_value: String,
     #[serde(default)]
     secret_value_hidden: bool,
+    tags: Option<Vec<Tag>>,
+    secret_metadata: Option<Vec<MetadataEntry>>,
+}
+
+#[derive(Deserialize)]
+struct Tag {
+    slug: String,
+}
+
+#[derive(Deserialize)]
+struct MetadataEntry {
+    key: String,
+    value: Option<String>,
 }
 
 impl Secret {
+    pub(super) fn has_tag(&self, slug: &str) -> bool {
+        self.tags.iter().flatten().any(|tag| tag.slug == slug)
+    }
+
+    pub(super) fn has_metadata(&self, key: &str, value: &str) -> bool {
+        let mut entries = self.secret_metadata.iter().flatten();
+        entries.any(|entry| entry.key == key && entry.value.as_deref().unwrap_or_default() == value)
+    }
+
     /// Returns the value. It fails for the placeholder that Infisical sends without the permission to read it.
     pub(super) fn value(self) -> Result<SecretBytes> {
         if self.secret_value_hidden {

@@ -7,9 +7,9 @@ use super::oci;
 use super::spec::{Auth, Kubernetes};
 use crate::client::Request;
 use crate::contract::{ProviderContext, Result, config};
-use crate::credentials::aws;
 use crate::credentials::jwt::RsaKey;
 use crate::credentials::oauth::{self, SUBJECT_TOKEN_SECONDS, metadata_client, text};
+use crate::credentials::{aws, gcp};
 use crate::references::SecretKeySelector;
 use crate::stores::cloud::utf8;
 
@@ -107,14 +107,7 @@ async fn azure(context: &ProviderContext, resource: &str) -> Result<Json> {
 }
 
 async fn google_instance(context: &ProviderContext, identity: &str) -> Result<Json> {
-    let host = context.variable("GCE_METADATA_HOST").unwrap_or(METADATA_HOST);
-    let request =
-        Request::get(format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/identity"))
-            .header("metadata-flavor", "Google")
-            .query("audience", identity)
-            .query("format", "full");
-    let response = metadata_client(context, LABEL)?.send("GetMetadata", request).await?.success()?;
-    Ok(json!({"jwt": text(&response.body)?}))
+    Ok(json!({"jwt": text(&gcp::instance_id_token(context, LABEL, identity).await?)?}))
 }
 
 async fn google_key(context: &ProviderContext, identity: &str, path: &str) -> Result<Json> {

@@ -25,7 +25,7 @@ impl StoreBackend for Infisical {
     const SELECTORS: &'static [Selectors] = &[Selectors {
         version: Support::Rejected,
         metadata: Support::Rejected,
-        tags: Support::Rejected,
+        tags: Support::Limited("metadata, and the slugs in `infisical.com/tags`"),
         ..Selectors::ALL
     }];
     const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];

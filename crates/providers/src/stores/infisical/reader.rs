@@ -1,5 +1,7 @@
 //! Reading and finding secrets.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
@@ -13,6 +15,9 @@ use crate::contract::{
 use crate::pattern::NamePattern;
 use crate::property;
 use crate::stores::cloud::{members, or};
+
+/// The key in `find.tags` whose value lists the slugs of Infisical's tags. Its other keys are those of the metadata.
+const SLUGS: &str = "infisical.com/tags";
 
 #[derive(Deserialize)]
 struct Listing {
@@ -47,19 +52,32 @@ impl SecretsClient for Api {
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let pattern = NamePattern::of(find).await?;
+        let slugs = find.tags.get(SLUGS).into_iter().flat_map(|list| list.split(','));
+        let slugs = Vec::from_iter(slugs.map(str::trim).filter(|slug| !slug.is_empty()));
+        if slugs.is_empty() && find.tags.contains_key(SLUGS) {
+            return Err(config(format!("find.tags {SLUGS} lists no tag slugs")));
+        }
+        let has_tags = |secret: &Secret| {
+            slugs.iter().all(|slug| secret.has_tag(slug))
+                && find.tags.iter().all(|(key, value)| key == SLUGS || secret.has_metadata(key, value))
+        };
         let folder = self.folder(find.path.as_deref().unwrap_or_default());
         let Listing { secrets, imports } = self.list(&folder, true).await?;
 
         let mut found = budget::Found::default();
+        let mut seen = BTreeSet::from_iter(secrets.iter().map(|secret| secret.secret_key.clone()));
         for secret in secrets {
-            if pattern.matches(&secret.secret_key).await? {
+            if has_tags(&secret) && pattern.matches(&secret.secret_key).await? {
                 let remedy = "narrow find.path or find.name, or turn off recursive";
                 found.insert_unique(secret.secret_key.clone(), secret.value()?, remedy)?;
             }
         }
         // As in Infisical, a folder's own secret hides an imported one. Of those, the first import wins.
         for secret in imports.into_iter().flat_map(|import| import.secrets) {
-            if !found.contains_key(&secret.secret_key) && pattern.matches(&secret.secret_key).await? {
+            if seen.insert(secret.secret_key.clone())
+                && has_tags(&secret)
+                && pattern.matches(&secret.secret_key).await?
+            {
                 found.insert(secret.secret_key.clone(), secret.value()?)?;
             }
         }

@@ -12,7 +12,7 @@ use super::vault::{Record, is_uid};
 use crate::budget;
 use crate::contract::{
     Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
-    SecretMap, SecretWriter, SecretsClient, Validation, config,
+    SecretMap, SecretWriter, SecretsClient, Validation, config, reject_property,
 };
 use crate::pattern::NamePattern;
 use crate::stores::cloud::{malformed, utf8};
@@ -42,11 +42,12 @@ impl SecretsClient for Client {
             failure = vault.failure;
         }
 
-        // Not `NotFound`: upstream applies no deletion policy to this provider.
         let missing = format!("no record {key:?} found");
         let record = found.ok_or_else(|| match failure {
             Some(error) => error.context(&format!("{missing} among those that can be read")),
-            None => ProviderError::retryable(missing).absent(),
+            None if is_uid(key) || self.spec.get_by_title_fallback => ProviderError::not_found(),
+            // Nothing was looked up, so a record with that title may exist.
+            None => config(format!("{key:?} is no record UID; set getByTitleFallback to read by title")),
         })?;
         let content = self.api.content(&record).await?;
         Ok(Document::new(content.encode_to_vec().into()).with_version(record.revision.to_string()))
@@ -72,7 +73,11 @@ impl SecretsClient for Client {
         }
         let pattern = NamePattern::of(find).await?;
         let mut found = budget::Found::default();
-        for record in self.api.list(&[]).await?.records {
+        let vault = self.api.list(&[]).await?;
+        if let Some(error) = vault.failure {
+            return Err(error.context("a record that cannot be read may match"));
+        }
+        for record in vault.records {
             if pattern.matches(record.title()).await? {
                 let value = Values::new(self.api.content(&record).await?)?.to_json()?;
                 found.insert_unique(record.title().to_owned(), value, "give the records different titles")?;
@@ -92,6 +97,10 @@ impl SecretWriter for Client {
         true
     }
 
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         if push.secret_key.is_empty() {
             return Err(config("pushing a whole Secret is not supported by Keeper"));
@@ -103,6 +112,11 @@ impl SecretWriter for Client {
             let before = record.data.clone();
             target.set(&mut record.data, utf8(&value)?)?;
             return if record.data == before { Ok(()) } else { self.api.update(&record).await };
+        }
+        if self.spec.folder_id.is_empty() {
+            return Err(config(
+                "folderID must be set on the SecretStore to create a new Keeper Security record",
+            ));
         }
         let mut data = json!({"type": PUSHED_TYPE, "title": target.title, "fields": []});
         target.set(&mut data, utf8(&value)?)?;

@@ -101,6 +101,12 @@ impl Values {
 
     /// The whole record. As upstream, an attachment's title is in the member `type`.
     pub(super) fn to_json(&self) -> Result<SecretBytes> {
+        if let Some(file) = self.files.iter().find(|file| std::str::from_utf8(&file.bytes).is_err()) {
+            return Err(config(format!(
+                "the attachment {:?} is not UTF-8, so the record has no JSON form; use a property or extract",
+                file.title
+            )));
+        }
         let files = self.files.iter().map(|file| {
             format!(r#"{{"type":{},"content":{}}}"#, quote(&file.title), go_json::string(&file.bytes, true))
         });

@@ -13,7 +13,7 @@ pub use spec::Spec;
 use super::support::require_namespace;
 use crate::contract::{
     Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
-    StoreBackend, Support, Tested, Witness, config,
+    StoreBackend, Support, Tested, Witness,
 };
 
 /// The `keepersecurity` provider.
@@ -39,9 +39,6 @@ impl StoreBackend for Keeper {
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
         require_namespace(scope, spec.auth_ref.namespace.as_deref())?;
-        if spec.folder_id.is_empty() {
-            return Err(config("missing: spec.provider.keepersecurity.folderID"));
-        }
         Ok(Vec::new())
     }
 

@@ -11,8 +11,8 @@ use crate::references::SecretKeySelector;
 pub struct Spec {
     /// A device configuration, as JSON or base64.
     pub(super) auth_ref: SecretKeySelector,
-    /// The shared folder for pushed records.
-    #[serde(rename = "folderID")]
+    /// The shared folder in which pushes create records.
+    #[serde(default, rename = "folderID")]
     pub(super) folder_id: String,
     /// Looks up a key by title if no UID matches.
     #[serde(default)]

@@ -55,11 +55,6 @@ impl SecretsClient for Client {
         Secret::parse(&document.content)?.extract(remote)
     }
 
-    fn missing_value(&self, remote: &RemoteRef) -> ProviderError {
-        // Upstream hands the API server's error through here, so no deletion policy applies.
-        ProviderError::retryable(format!("secrets {:?} not found", remote.remote.key)).absent()
-    }
-
     fn property_root(&self) -> PropertyRoot {
         PropertyRoot::Member("data")
     }

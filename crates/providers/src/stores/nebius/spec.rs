@@ -39,7 +39,7 @@ pub(super) struct WorkloadIdentity {
     pub(super) service_account_ref: ServiceAccountSelector,
     /// ID of the Nebius service account that trusts it.
     #[serde(rename = "iamServiceAccountID")]
-    #[schemars(extend("minLength" = 1))]
+    #[schemars(extend("minLength" = 1, "pattern" = "^serviceaccount-[a-z][a-z0-9]{2}"))]
     pub(super) iam_account: String,
 }
 

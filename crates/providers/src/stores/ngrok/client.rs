@@ -10,6 +10,7 @@ use serde_json::{Value as Json, json};
 use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{
     Address, Destination, Found, ProviderError, Push, PushRef, Result, SecretWriter, Validation, config,
+    reject_property,
 };
 use crate::go_json;
 use crate::https::segment;
@@ -100,6 +101,10 @@ impl Client {
 impl SecretWriter for Client {
     fn recognizes_values(&self) -> bool {
         true
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

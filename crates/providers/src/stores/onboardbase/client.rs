@@ -8,7 +8,7 @@ use md5::{Digest as _, Md5};
 use serde_json::Value as Json;
 use zeroize::Zeroizing;
 
-use super::{API, Spec};
+use super::Spec;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
@@ -36,7 +36,7 @@ impl Client {
 
     /// Downloads and decrypts the whole environment. Every read needs that, because names are encrypted too.
     async fn secrets(&self) -> Result<SecretMap> {
-        let mut request = Request::get(format!("{API}/secrets"));
+        let mut request = Request::get(format!("{}/secrets", self.spec.api_url()?));
         for (name, value) in [("environment", &self.spec.environment), ("project", &self.spec.project)] {
             if !value.is_empty() {
                 request = request.query(name, value);
@@ -94,7 +94,7 @@ impl SecretsClient for Client {
     }
 
     async fn validate(&self) -> Result<Validation> {
-        self.send("Authenticate", Request::get(format!("{API}/team/members")))
+        self.send("Authenticate", Request::get(format!("{}/team/members", self.spec.api_url()?)))
             .await
             .map(|_| Validation::Ready)
     }

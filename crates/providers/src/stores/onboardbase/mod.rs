@@ -13,8 +13,6 @@ use crate::contract::{
     Support, Tested, Witness, config,
 };
 
-const API: &str = "https://public.onboardbase.com/api/v1";
-
 /// The `onboardbase` provider.
 pub struct Onboardbase;
 
@@ -42,8 +40,11 @@ impl StoreBackend for Onboardbase {
                 return Err(config(format!("invalid store: {field}.name cannot be empty")));
             }
         }
-        let ignored = spec.api_host.trim_end_matches('/') != API;
-        Ok(Vec::from_iter(ignored.then(|| format!("apiHost is ignored: requests go to {API}"))))
+        spec.api_url().map(|_| Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        spec.api_url().ok().map(str::to_owned)
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

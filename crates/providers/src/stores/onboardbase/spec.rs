@@ -3,7 +3,11 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::contract::{Result, config};
 use crate::references::SecretKeySelector;
+use crate::stores::cloud::or;
+
+const PUBLIC_API: &str = "https://public.onboardbase.com/api/v1/";
 
 /// Reads one Onboardbase environment.
 #[derive(Deserialize, JsonSchema)]
@@ -12,9 +16,9 @@ use crate::references::SecretKeySelector;
 pub struct Spec {
     /// Credentials for the API.
     pub(super) auth: Auth,
-    /// Ignored: the public API is always used.
+    /// The HTTPS address of the API.
     #[serde(default = "api_host")]
-    pub(super) api_host: String,
+    api_host: String,
     /// The project.
     #[serde(default = "development")]
     pub(super) project: String,
@@ -32,8 +36,19 @@ pub(super) struct Auth {
     pub(super) passcode_ref: SecretKeySelector,
 }
 
+impl Spec {
+    /// The root of the API, without a trailing slash.
+    pub(super) fn api_url(&self) -> Result<&str> {
+        let url = or(&self.api_host, PUBLIC_API).trim_end_matches('/');
+        match coffer_http::request_url(url) {
+            Ok(parsed) if parsed.scheme() == "https" && !url.contains(['?', '#', '@']) => Ok(url),
+            _ => Err(config(format!("apiHost must be an HTTPS address, such as {PUBLIC_API}"))),
+        }
+    }
+}
+
 fn api_host() -> String {
-    format!("{}/", super::API)
+    PUBLIC_API.to_owned()
 }
 
 fn development() -> String {

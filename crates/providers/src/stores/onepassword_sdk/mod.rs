@@ -19,7 +19,7 @@ use self::client::Client;
 use self::session::Session;
 use crate::contract::{
     Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
-    StoreBackend, Support, Tested, Witness, config,
+    StoreBackend, StoreMethod, Support, Tested, Witness, config,
 };
 
 /// The `onepasswordSDK` store.
@@ -63,6 +63,14 @@ impl StoreBackend for OnePasswordSdk {
 
     fn selectors(spec: &Spec) -> Selectors {
         Self::SELECTORS[usize::from(!spec.environment.is_empty())]
+    }
+
+    fn lacks(spec: &Spec) -> &'static [StoreMethod] {
+        if spec.environment.is_empty() {
+            &[]
+        } else {
+            &[StoreMethod::PushSecret, StoreMethod::DeleteSecret, StoreMethod::SecretExists]
+        }
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -1,9 +1,11 @@
-//! `openBao`: read-only access to OpenBao's KV engines.
+//! `openBao`: the KV engines of OpenBao.
 //!
-//! It uses the client of [`crate::stores::vault`], with the rules of ESO's `openBao` provider: a missing secret
-//! is an error, a property is a top-level key, and a search covers one folder.
+//! It is the client of [`crate::stores::vault`], except where ESO's `openBao` provider reads a manifest differently: a
+//! key never includes the mount path, and a search covers one folder.
 
 mod spec;
+
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
@@ -14,9 +16,9 @@ pub use spec::Spec;
 use super::vault::{self, Api, Leases, Mount, Vault, kv};
 use crate::client::Method;
 use crate::contract::{
-    Capabilities, Clients, Document, Evidence, FailureKind, Find, NameFilter, Operation, PropertyRoot,
-    ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, Scope, SecretMap,
-    SecretWriter, SecretsClient, Selectors, StoreBackend, Support, Tested, Validation, Witness, config,
+    Address, Capabilities, Clients, Document, Evidence, FailureKind, Find, NameFilter, Operation,
+    PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, Scope, SecretMap,
+    SecretsClient, Selectors, StoreBackend, Tested, Validation, Witness, config,
 };
 use crate::pattern::NamePattern;
 
@@ -27,14 +29,9 @@ pub struct OpenBao;
 #[async_trait]
 impl StoreBackend for OpenBao {
     const KEY: &'static str = "openBao";
-    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
-    const SELECTORS: &'static [Selectors] = &[Selectors {
-        version: Support::Limited("only in KV v2"),
-        metadata: Support::Rejected,
-        tags: Support::Rejected,
-        ..Selectors::ALL
-    }];
-    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find];
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const SELECTORS: &'static [Selectors] = Vault::SELECTORS;
+    const OPERATIONS: &'static [Operation] = &[Operation::Read, Operation::Find, Operation::Push];
     const ABSENCE: Evidence = Evidence::OwnError;
     const TESTED: Tested = Tested { witness: Witness::RealServer, details: "real OpenBao." };
     type Spec = Spec;
@@ -52,13 +49,25 @@ impl StoreBackend for OpenBao {
         Mount::of(&spec).with_literal_keys().location(&spec, key)
     }
 
+    fn selectors(spec: &Spec) -> Selectors {
+        spec.to_vault().map_or(Self::SELECTORS[0], |spec| Vault::selectors(&spec))
+    }
+
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         let spec = spec.to_vault()?;
         let mount = Mount::of(&spec).with_literal_keys();
         let server = coffer_http::redact_url(&spec.server);
-        let engine =
-            vault::Client::new(Api::connect("OpenBao", spec, Leases::of(&mount), context).await?, mount);
-        Ok(Clients::read_write(Client { engine, server }))
+        let api = Api::connect("OpenBao", spec, Leases::of(&mount), context).await?;
+        let engine = Arc::new(vault::Client::new(api, mount));
+        Ok(Clients { writer: Some(engine.clone()), reader: Arc::new(Client { engine, server }) })
+    }
+
+    fn advise_on_account(account: &str) -> Option<String> {
+        Vault::advise_on_account(account)
+    }
+
+    fn is_guarded(address: &Address) -> bool {
+        Vault::is_guarded(address)
     }
 
     fn filter_names(find: &Find) -> NameFilter<'_> {
@@ -67,32 +76,26 @@ impl StoreBackend for OpenBao {
 }
 
 struct Client {
-    engine: vault::Client,
+    engine: Arc<vault::Client>,
     server: String,
 }
 
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        let version = &remote.version;
-        if !version.is_empty() && !self.engine.mount.versioned {
-            return Err(config("OpenBao KVv1 secrets do not support versioning (use KVv2)"));
-        }
-        if !version.is_empty() && version.parse::<i64>().is_err() {
-            return Err(config(format!("invalid Ref.Version: parsing {version:?}: invalid syntax")));
-        }
-        required(self.engine.fetch(remote).await, &remote.key)
+        self.engine.fetch(remote).await
+    }
+
+    async fn fetch_leased(&self, remote: &RemoteKey) -> Result<(Document, Option<Timestamp>)> {
+        self.engine.fetch_leased(remote).await
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        if remote.property.is_empty() {
-            return kv::value(document.text()?, "");
-        }
-        kv::exact(document.text()?, &remote.property)?.ok_or_else(|| kv::missing(&remote.property))
+        self.engine.value(document, remote)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
-        kv::map(self.value(document, remote)?)
+        self.engine.map(document, remote)
     }
 
     fn property_root(&self) -> PropertyRoot {
@@ -100,8 +103,7 @@ impl SecretsClient for Client {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let Some(pattern) = &find.name else { return Err(config("find.name must be set")) };
-        let pattern = NamePattern::new(pattern).await?;
+        let pattern = NamePattern::of(find).await?;
         let folder = find.path.as_deref().unwrap_or_default();
         let names = match self.engine.list(folder).await {
             // A folder exists only while it holds a secret.
@@ -109,8 +111,14 @@ impl SecretsClient for Client {
             names => names?,
         };
         let files = Vec::from_iter(names.into_iter().filter(|name| !name.ends_with('/')));
-        let names = pattern.select(files).await?.into_iter();
-        kv::all(&self.engine, names.map(|name| (name.clone(), format!("{folder}/{name}")))).await
+        let mut wanted = Vec::new();
+        for name in pattern.select(files).await? {
+            let key = format!("{folder}/{name}");
+            if self.engine.has_tags(&key, find).await? {
+                wanted.push((name, key));
+            }
+        }
+        kv::all(&*self.engine, wanted).await
     }
 
     async fn version_date(&self, remote: &RemoteKey) -> Result<Option<Timestamp>> {
@@ -122,7 +130,7 @@ impl SecretsClient for Client {
     }
 
     async fn validate(&self) -> Result<Validation> {
-        let vault::Client { api, mount, .. } = &self.engine;
+        let vault::Client { api, mount, .. } = &*self.engine;
         let failed =
             |error: ProviderError| error.context(&format!("error while validating {:?}", self.server));
         let request = api.request(Method::GET, &format!("sys/internal/ui/mounts/{}", mount.path))?;
@@ -145,30 +153,4 @@ impl SecretsClient for Client {
     async fn close(&self) {
         self.engine.close().await;
     }
-}
-
-/// Rejects writes with ESO's messages.
-#[async_trait]
-impl SecretWriter for Client {
-    async fn push(&self, _: &Push<'_>) -> Result<()> {
-        Err(config("push secret is not supported (the OpenBao provider is currently read only)"))
-    }
-
-    async fn delete(&self, _: &PushRef) -> Result<()> {
-        Err(config("delete secret is not supported (the OpenBao provider is currently read only)"))
-    }
-
-    async fn exists(&self, _: &PushRef) -> Result<bool> {
-        Err(config("not implemented"))
-    }
-}
-
-/// Makes a missing secret an ordinary error, so that no deletion policy applies.
-fn required<T>(result: Result<T>, key: &str) -> Result<T> {
-    result.map_err(|error| match error {
-        ProviderError { kind: FailureKind::NotFound, .. } => {
-            ProviderError::retryable(format!("404 Not Found: there is no secret {key:?}")).absent()
-        }
-        other => other,
-    })
 }

@@ -1,9 +1,11 @@
 //! The `openBao` section of a store.
 
+use std::collections::BTreeMap;
+
 use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
-use serde_json::{Value as Json, json};
 
+use crate::cel_rules::{count_rule, exactly_one};
 use crate::contract::{Result, config};
 use crate::credentials::Trust;
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
@@ -11,12 +13,13 @@ use crate::stores::vault;
 use crate::stores::vault::spec::{AppRole, KubernetesAuth, UserPass};
 
 const ONE_CA: &str = "at most one of the fields in [caBundle caProvider] may be set";
+const OWN_HEADERS: &str = "X-Vault-* headers are not allowed";
 
-/// Reads secrets from a KV engine of OpenBao.
+/// Reads and writes secrets in a KV engine of OpenBao.
 #[derive(Deserialize, JsonSchema, Default, Clone)]
 #[serde(default)]
 #[schemars(extend("required" = ["server"]))]
-#[schemars(extend("x-kubernetes-validations" = count_rule(&["caBundle", "caProvider"], "<= 1", ONE_CA)))]
+#[schemars(extend("x-kubernetes-validations" = [count_rule(&["caBundle", "caProvider"], "<= 1", ONE_CA)]))]
 pub struct Spec {
     /// The server's URL, such as `https://openbao.example.com:8200`.
     pub(super) server: String,
@@ -30,8 +33,13 @@ pub struct Spec {
     #[serde(flatten)]
     trust: Trust,
     /// How to log in. Omit it when a proxy adds the token.
-    #[schemars(extend("x-kubernetes-validations" = exactly_one(&["appRole", "tokenSecretRef", "userPass", "kubernetes"])))]
+    #[schemars(extend("x-kubernetes-validations" = [exactly_one(&["appRole", "tokenSecretRef", "userPass", "kubernetes"])]))]
     auth: Option<Auth>,
+    /// Extra headers for every request, except `X-Vault-*`.
+    #[schemars(extend("x-kubernetes-validations" = [{
+        "rule": "self.all(key, !key.lowerAscii().startsWith('x-vault-'))", "message": OWN_HEADERS,
+    }]))]
+    headers: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize, JsonSchema, Clone)]
@@ -42,13 +50,13 @@ struct Auth {
     /// A token, used without a login.
     token_secret_ref: Option<SecretKeySelector>,
     /// Logs in with a role ID and a secret ID.
-    #[schemars(extend("x-kubernetes-validations" = exactly_one(&["roleId", "roleRef"])))]
+    #[schemars(extend("x-kubernetes-validations" = [exactly_one(&["roleId", "roleRef"])]))]
     #[schemars(transform = reject_empty_role_id)]
     app_role: Option<AppRole>,
     /// Logs in with a user name and a password.
     user_pass: Option<UserPass>,
     /// Logs in with the token of a ServiceAccount.
-    #[schemars(extend("x-kubernetes-validations" = exactly_one(&["serviceAccountRef", "secretRef"])))]
+    #[schemars(extend("x-kubernetes-validations" = [exactly_one(&["serviceAccountRef", "secretRef"])]))]
     kubernetes: Option<Kubernetes>,
 }
 
@@ -60,6 +68,7 @@ struct Kubernetes {
     #[schemars(extend("default" = "kubernetes"))]
     path: String,
     /// The OpenBao role.
+    #[schemars(length(min = 1))]
     role: String,
     /// The ServiceAccount to request a token for.
     service_account_ref: Option<ServiceAccountSelector>,
@@ -70,13 +79,16 @@ struct Kubernetes {
 impl Spec {
     /// The equivalent `vault` spec.
     pub(super) fn to_vault(&self) -> Result<vault::Spec> {
-        let Self { server, path, version, namespace, trust, auth } = self.clone();
+        let Self { server, path, version, namespace, trust, auth, headers } = self.clone();
+        if headers.keys().any(|name| name.to_lowercase().starts_with("x-vault-")) {
+            return Err(config(OWN_HEADERS));
+        }
         if !trust.ca_bundle.is_empty() && trust.ca_provider.is_some() {
             return Err(config(ONE_CA));
         }
         let path = if path.is_empty() { "kv".to_owned() } else { path };
         let auth = auth.map(Auth::into_vault).transpose()?;
-        Ok(vault::Spec { server, path, version, namespace, trust, auth, ..vault::Spec::default() })
+        Ok(vault::Spec { server, path, version, namespace, trust, auth, headers, ..vault::Spec::default() })
     }
 }
 
@@ -118,14 +130,4 @@ fn reject_empty_role_id(schema: &mut Schema) {
     if let Some(role_id) = schema.pointer_mut("/properties/roleId") {
         role_id["minLength"] = 1.into();
     }
-}
-
-fn exactly_one(fields: &[&str]) -> Json {
-    count_rule(fields, "== 1", &format!("exactly one of the fields in [{}] must be set", fields.join(" ")))
-}
-
-/// A CEL rule on how many of `fields` are set.
-fn count_rule(fields: &[&str], condition: &str, message: &str) -> Json {
-    let tests: Vec<_> = fields.iter().map(|field| format!("has(self.{field})")).collect();
-    json!([{"message": message, "rule": format!("[{}].filter(x,x==true).size() {condition}", tests.join(","))}])
 }

@@ -12,7 +12,7 @@ use crate::budget::Listing;
 use crate::client::{Method, PAGE_LIMIT, Request};
 use crate::contract::{
     Address, Destination, Document, Find, Found, PropertyRoot, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config, reject_property,
 };
 use crate::https::segment;
 use crate::pattern::NamePattern;
@@ -96,6 +96,10 @@ impl SecretsClient for Api {
 impl SecretWriter for Api {
     fn recognizes_values(&self) -> bool {
         true
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

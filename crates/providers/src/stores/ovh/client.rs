@@ -189,7 +189,7 @@ impl Api {
     }
 }
 
-/// The object to store. Values that are JSON are embedded as they are, and others become strings.
+/// The object to store. Values that are JSON are embedded unless that would alter them, and others become strings.
 fn data(push: &Push<'_>) -> Result<String> {
     let values = match push.secret_key {
         "" => push.text_data()?.clone(),
@@ -204,10 +204,20 @@ fn data(push: &Push<'_>) -> Result<String> {
         members.push(format!(
             "{}:{}",
             quoted(key),
-            if is_json(value) { text.to_owned() } else { quoted(text) }
+            if is_json(value) && survives_embedding(text) { text.to_owned() } else { quoted(text) }
         ));
     }
     Ok(format!("{{{}}}", members.join(",")))
+}
+
+/// Whether a read returns the JSON value `text` again: exactly, or for an object or a list in another layout.
+fn survives_embedding(text: &str) -> bool {
+    match text.trim_start().as_bytes().first() {
+        Some(b'{' | b'[') => !json::loses_digits(text),
+        // A read removes a string's quotes, and null is empty.
+        Some(b'"' | b'n') => false,
+        _ => json::rounded(text).as_deref() == Some(text),
+    }
 }
 
 /// The JSON that a push to `property` would replace.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use super::api::Api;
+use super::custom_fields;
 use super::key::Key;
 use crate::budget;
 use crate::contract::{
@@ -33,12 +34,18 @@ impl SecretsClient for Api {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        match remote.property.as_str() {
-            "" => Ok(SecretBytes::clone(&document.content)),
-            name if PROPERTIES.contains(&name) => {
-                Ok(string(&object(&document.content, "data")?, name)?.to_owned().into())
-            }
-            _ => Err(config("property must be one of name, username, uri, password or description")),
+        let name = remote.property.as_str();
+        let resource = object(&document.content, "data")?;
+        match name.strip_prefix("custom_fields.") {
+            Some(field) => match resource["custom_fields"].get(field) {
+                Some(value) => Ok(value.as_str().ok_or_else(ambiguous)?.to_owned().into()),
+                None => Err(config(format!("custom field not found: {field}")).absent()),
+            },
+            None if name.is_empty() => whole(SecretBytes::clone(&document.content)),
+            None if PROPERTIES.contains(&name) => Ok(string(&resource, name)?.to_owned().into()),
+            None => Err(config(
+                "property must be one of name, username, uri, password, description, or custom_fields.<name>",
+            )),
         }
     }
 
@@ -56,9 +63,13 @@ impl SecretsClient for Api {
         let resources = self.get("ListResources", "resources.json").await?;
         for resource in resources.as_array().ok_or_else(|| malformed("body"))? {
             let metadata = self.metadata(resource, &mut keys).await?;
-            let name = text(&metadata["name"]);
+            let fields = object(&metadata, "metadata")?;
+            let name = text(&fields["name"]);
             if find.is_in_path(name) && pattern.matches(name).await? {
-                found.insert(string(resource, "id")?.to_owned(), self.read(resource, &metadata).await?)?;
+                found.insert(
+                    string(resource, "id")?.to_owned(),
+                    whole(self.read(resource, &metadata).await?)?,
+                )?;
             }
         }
         Ok(found.into_map())
@@ -75,18 +86,19 @@ impl SecretsClient for Api {
 
 impl Api {
     /// The resource's JSON, with its secret.
-    async fn read(&self, resource: &Json, metadata: &Json) -> Result<SecretBytes> {
+    async fn read(&self, resource: &Json, metadata: &SecretBytes) -> Result<SecretBytes> {
         let id = uuid(string(resource, "id")?)?;
         let type_id = uuid(string(resource, "resource_type_id")?)?;
         let kind = self.get("GetResourceType", &format!("resource-types/{type_id}.json")).await?;
         let secret = self.get("GetSecret", &format!("secrets/resource/{id}.json")).await?;
         let plain = self.key.decrypt(string(&secret, "data")?).await?;
 
-        let secret = if holds_only_a_password(&kind) {
-            Json::from_iter([("password", utf8(&plain)?)])
+        let (secret, custom) = if holds_only_a_password(&kind) {
+            (Json::from_iter([("password", utf8(&plain)?)]), BTreeMap::new())
         } else {
-            object(&plain, "data")?
+            (object(&plain, "data")?, custom_fields::merge(utf8(metadata)?, utf8(&plain)?))
         };
+        let metadata = object(metadata, "metadata")?;
 
         let values = [
             text(&metadata["name"]),
@@ -99,23 +111,24 @@ impl Api {
             .iter()
             .zip(values)
             .map(|(name, value)| format!("\"{name}\":{}", go_json::string(value.as_bytes(), false)));
-        Ok(format!("{{{}}}", members.collect::<Vec<_>>().join(",")).into())
+        let custom = (!custom.is_empty()).then(|| format!("\"custom_fields\":{}", json!(custom)));
+        Ok(format!("{{{}}}", members.chain(custom).collect::<Vec<_>>().join(",")).into())
     }
 
-    /// The name, user name, URI and description: encrypted since version 5, and part of the resource before.
-    async fn metadata(&self, resource: &Json, keys: &mut SharedKeys) -> Result<Json> {
+    /// The JSON with the name, user name, URI and description: encrypted since version 5, and part of the resource before.
+    async fn metadata(&self, resource: &Json, keys: &mut SharedKeys) -> Result<SecretBytes> {
         let armored = text(&resource["metadata"]);
         if armored.is_empty() {
-            return Ok(resource.clone());
+            return Ok(resource.to_string().into());
         }
         if resource["metadata_key_type"] == "user_key" {
-            return object(&self.key.decrypt(armored).await?, "metadata");
+            return self.key.decrypt(armored).await;
         }
         let id = string(resource, "metadata_key_id")?;
         if !keys.contains_key(id) {
             keys.insert(id.to_owned(), self.shared_key(id).await?);
         }
-        object(&keys[id].decrypt(armored).await?, "metadata")
+        keys[id].decrypt(armored).await
     }
 
     async fn shared_key(&self, id: &str) -> Result<Key> {
@@ -135,6 +148,18 @@ impl Api {
         )
         .await
     }
+}
+
+/// Returns the JSON of a resource, unless a custom field is null there because its name is ambiguous.
+fn whole(resource: SecretBytes) -> Result<SecretBytes> {
+    let parsed = object(&resource, "data")?;
+    let is_ambiguous = parsed["custom_fields"].as_object().is_some_and(|it| it.values().any(Json::is_null));
+    if is_ambiguous { Err(ambiguous()) } else { Ok(resource) }
+}
+
+/// It omits the name, which may be encrypted too.
+fn ambiguous() -> ProviderError {
+    config("two custom fields of the resource have the same name; rename one")
 }
 
 /// Whether a resource type's secret is a bare password instead of JSON. Some servers omit or quote the schema.

@@ -2,6 +2,7 @@
 
 mod api;
 mod client;
+mod custom_fields;
 mod key;
 mod spec;
 
@@ -11,7 +12,7 @@ pub use spec::Spec;
 
 use crate::contract::{
     Capabilities, Clients, Diagnosis, Evidence, Operation, PropertySupport, ProviderContext, Rejection,
-    Result, Scope, Selectors, StoreBackend, Support, Tested, Witness, config,
+    Result, Scope, Selectors, StoreBackend, StoreMethod, Support, Tested, Witness, config,
 };
 
 /// The `passbolt` provider.
@@ -32,7 +33,7 @@ impl StoreBackend for Passbolt {
     const TESTED: Tested = Tested {
         witness: Witness::Mock,
         details: "a mock whose keys and login challenge were made with GnuPG 2.2, shared with ESO 0.16.2 except \
-                  for v5 metadata.",
+                  for v5 metadata and custom fields.",
     };
     type Spec = Spec;
 
@@ -50,6 +51,10 @@ impl StoreBackend for Passbolt {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.host.clone())
+    }
+
+    fn lacks(_: &Spec) -> &'static [StoreMethod] {
+        &[StoreMethod::GetSecretMap]
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -12,7 +12,7 @@ use super::spec::{Login, Spec};
 use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{
     Address, Destination, Document, Found, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config, reject_property,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{self, Grant, text};
@@ -22,6 +22,9 @@ use crate::sjson::Slot;
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
 use crate::stores::support::{is_html, send_with_token};
+
+/// The most levels of an object or list that is read.
+const MAX_DEPTH: usize = 64;
 
 pub(super) struct Client {
     http: HttpClient,
@@ -171,6 +174,10 @@ impl SecretWriter for Client {
         true
     }
 
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         if push.secret_key.is_empty() {
             return Err(config("pushing the whole secret is not yet implemented"));
@@ -232,6 +239,27 @@ fn unwrap<'a>(wrapped: Wrapped<'a>, key: &str) -> Result<&'a RawValue> {
     value.ok_or_else(|| ProviderError::retryable(format!("unable to get value for key {key}")))
 }
 
+/// A value as the bytes of a secret.
 fn bytes(value: &str, key: &str) -> Result<SecretBytes> {
-    json::bytes(value).ok_or_else(|| config(format!("the value of key {key} is nested too deeply")))
+    let invalid = || config(format!("the value of key {key} is nested too deeply, or has an unknown part"));
+    plain(value, MAX_DEPTH).as_deref().and_then(json::bytes).ok_or_else(invalid)
+}
+
+/// The JSON of `value` without the wrappers of its members and items, down to `depth` levels.
+fn plain(value: &str, depth: usize) -> Option<String> {
+    let inner = |wrapped: &RawValue| {
+        let Wrapped { value, unknown } = serde_json::from_str(wrapped.get()).ok()?;
+        plain(value.map_or("null", RawValue::get), depth.checked_sub(1)?).filter(|_| !unknown)
+    };
+    if let Some(members) = json::members(value) {
+        let members =
+            members.into_iter().map(|(name, member)| Some(format!("{}:{}", json!(name), inner(member)?)));
+        return Some(format!("{{{}}}", members.collect::<Option<Vec<_>>>()?.join(",")));
+    }
+    match json::items(value) {
+        Some(items) => {
+            Some(format!("[{}]", items.into_iter().map(inner).collect::<Option<Vec<_>>>()?.join(",")))
+        }
+        None => Some(value.to_owned()),
+    }
 }

@@ -11,7 +11,7 @@ pub use spec::Spec;
 use super::support::require_namespace;
 use crate::contract::{
     Capabilities, Clients, Evidence, Operation, PropertySupport, ProviderContext, Result, Scope, Selectors,
-    StoreBackend, Tested, Witness, config,
+    StoreBackend, StoreMethod, Tested, Witness, config,
 };
 
 /// The `pulumi` provider.
@@ -20,8 +20,7 @@ pub struct Pulumi;
 #[async_trait]
 impl StoreBackend for Pulumi {
     const KEY: &'static str = "pulumi";
-    /// Upstream reports the store as read-only although it can push.
-    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const SELECTORS: &'static [Selectors] = &[Selectors {
         property: PropertySupport::Rejected,
         extract_property: PropertySupport::Rejected,
@@ -60,6 +59,10 @@ impl StoreBackend for Pulumi {
 
     fn endpoint(spec: &Spec) -> Option<String> {
         Some(spec.api_url().to_owned())
+    }
+
+    fn lacks(_: &Spec) -> &'static [StoreMethod] {
+        &[StoreMethod::DeleteSecret]
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

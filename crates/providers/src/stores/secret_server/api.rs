@@ -17,6 +17,8 @@ use crate::stores::cloud::{list, string, utf8};
 pub(super) struct Api {
     http: HttpClient,
     pub(super) url: String,
+    /// The default site of new secrets.
+    pub(super) site: u64,
     domain: String,
     login: Login,
     session: TokenCache<Session>,
@@ -48,6 +50,7 @@ impl Api {
         Ok(Self {
             http: context.http("SecretServer", tls.into())?,
             url: spec.server_url.trim_end_matches('/').to_owned(),
+            site: spec.site(),
             domain: spec.domain,
             login,
             session: TokenCache::new(context.clock().clone()),

@@ -42,6 +42,9 @@ impl StoreBackend for SecretServer {
         if spec.server_url.is_empty() {
             return Err(config("serverURL must be set"));
         }
+        if spec.site_id == Some(0) {
+            return Err(config("siteId must be greater than zero"));
+        }
         let credentials = match (&spec.token, &spec.username, &spec.password) {
             (Some(token), ..) => vec![("token", token)],
             (None, Some(username), Some(password)) => vec![("username", username), ("password", password)],

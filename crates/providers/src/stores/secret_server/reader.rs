@@ -126,6 +126,10 @@ impl SecretsClient for Api {
     fn value(&self, document: &Document, RemoteRef { property, .. }: &RemoteRef) -> Result<SecretBytes> {
         let secret = parse(document)?;
         if property.is_empty() {
+            let is_binary = |item: &Json| std::str::from_utf8(content(item).expose()).is_err();
+            if list(&secret, "Items")?.iter().any(is_binary) {
+                return Err(config("the secret has a binary file, which JSON cannot hold; set property"));
+            }
             return Ok(encode(&secret).into());
         }
         let first = &secret["Items"][0];

@@ -9,6 +9,9 @@ use serde_json::json;
 use crate::credentials::Trust;
 use crate::credentials::inline::ValueOrRef;
 
+/// The ID of the local site, which every Secret Server has.
+const LOCAL_SITE: u64 = 1;
+
 /// Delinea Secret Server or Platform.
 #[derive(Deserialize, JsonSchema)]
 #[schemars(extend("x-kubernetes-validations" = [{
@@ -28,8 +31,22 @@ pub struct Spec {
     pub(super) domain: String,
     /// An access token, used instead of a login.
     pub(super) token: Option<Credential>,
+    /// The site of new secrets, unless a push's metadata names one. Defaults to 1.
+    #[serde(rename = "siteId")]
+    #[schemars(with = "Option<isize>", range(min = 1))]
+    pub(super) site_id: Option<u64>,
+    /// Makes 0 the default site, which only some servers accept.
+    #[serde(default, rename = "disableSiteIDValidation")]
+    disable_site_id_validation: bool,
     #[serde(flatten)]
     pub(super) trust: Trust,
+}
+
+impl Spec {
+    /// The site of a new secret whose push names none.
+    pub(super) fn site(&self) -> u64 {
+        self.site_id.unwrap_or(if self.disable_site_id_validation { 0 } else { LOCAL_SITE })
+    }
 }
 
 /// A credential whose schema also has upstream's rules.

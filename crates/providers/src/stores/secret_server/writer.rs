@@ -18,9 +18,6 @@ use crate::stores::cloud::{list, or, utf8};
 use crate::stores::location::{backend, retract_if_present};
 use crate::stores::multipart::Form;
 
-/// The ID of the local site, which every Secret Server has.
-const LOCAL_SITE: u64 = 1;
-
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Metadata {
@@ -56,7 +53,7 @@ impl SecretWriter for Api {
         }
 
         let template = metadata.secret_template_id;
-        let site = metadata.site_id.max(LOCAL_SITE);
+        let site = if metadata.site_id == 0 { self.site } else { metadata.site_id };
         if folder == 0 || template == 0 {
             return Err(config(
                 "folderId and secretTemplateId must be provided in metadata to create a new secret",

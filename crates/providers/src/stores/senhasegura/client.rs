@@ -95,7 +95,11 @@ impl SecretsClient for Client {
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
-        let values = parse(document)?.into_iter().flatten().flatten().flatten();
+        let matches = parse(document)?;
+        if matches.is_empty() {
+            return Err(ProviderError::not_found());
+        }
+        let values = matches.into_iter().flatten().flatten().flatten();
         Ok(values.map(|(name, value)| (name, value.unwrap_or_default().into())).collect())
     }
 

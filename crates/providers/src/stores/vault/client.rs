@@ -81,9 +81,13 @@ impl SecretsClient for Client {
         let pattern = NamePattern::of(find).await?;
         let mut wanted = Vec::new();
         // The path is not cleaned: its spelling is part of the resulting keys.
-        for name in self.walk(find.path.as_ref().map(|path| format!("{path}/")).unwrap_or_default()).await? {
-            if pattern.matches(&name).await? && self.has_tags(&name, find).await? {
-                wanted.push((name.clone(), name));
+        let root = find.path.as_ref().map(|path| format!("{path}/")).unwrap_or_default();
+        let relative_root = self.mount.relative(&root);
+        for listed in self.walk(relative_root.to_owned()).await? {
+            let name = format!("{root}{}", &listed[relative_root.len()..]);
+            let key = self.mount.key_of(&listed);
+            if pattern.matches(&name).await? && self.has_tags(&key, find).await? {
+                wanted.push((name, key));
             }
         }
         kv::all(self, wanted).await
@@ -131,7 +135,8 @@ impl Client {
 
     /// The entries of one folder. Subfolders end with a slash.
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>> {
-        let request = self.api.request(Method::GET, &self.mount.metadata(folder)?)?.query("list", "true");
+        let request =
+            self.api.request(Method::GET, &self.mount.literal_metadata(folder)?)?.query("list", "true");
         let body = self.api.read("ListSecrets", request).await.map_err(|error| error.context(READ_FAILED))?;
         kv::list_keys(&body.ok_or_else(ProviderError::not_found)?)
     }
@@ -163,7 +168,7 @@ impl Client {
         kv::metadata(&body.ok_or_else(|| config(NO_METADATA))?)
     }
 
-    async fn has_tags(&self, name: &str, Find { tags, .. }: &Find) -> Result<bool> {
+    pub(crate) async fn has_tags(&self, name: &str, Find { tags, .. }: &Find) -> Result<bool> {
         if tags.is_empty() {
             return Ok(true);
         }
@@ -191,7 +196,7 @@ impl Client {
                 // The folder's last secret was deleted during the search.
                 Err(ProviderError { kind: FailureKind::NotFound, .. }) if depth > 0 => continue,
                 Err(ProviderError { kind: FailureKind::NotFound, .. }) => {
-                    return Err(self.absence(&self.mount.metadata(&folder)?).await);
+                    return Err(self.absence(&self.mount.literal_metadata(&folder)?).await);
                 }
                 entries => entries?,
             };

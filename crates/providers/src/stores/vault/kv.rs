@@ -113,12 +113,12 @@ pub(super) fn find(text: &str, property: &str) -> Result<Option<SecretBytes>, Pr
 }
 
 /// One key of the object.
-pub(crate) fn exact(text: &str, key: &str) -> Result<Option<SecretBytes>, ProviderError> {
+fn exact(text: &str, key: &str) -> Result<Option<SecretBytes>, ProviderError> {
     let members = json::members(text).ok_or_else(|| config("failed to unmarshall JSON"))?;
     Ok(json::member(&members, key).and_then(|value| json::bytes(value.get())))
 }
 
-pub(crate) fn missing(property: &str) -> ProviderError {
+fn missing(property: &str) -> ProviderError {
     config(format!("cannot find secret data for key: {property:?}")).absent()
 }
 

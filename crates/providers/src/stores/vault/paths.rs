@@ -44,8 +44,22 @@ impl Mount {
         Some(format!("{}/{}", coffer_http::redact_url(&spec.server).trim_end_matches('/'), path.ok()?))
     }
 
-    /// The path at which ESO lists, and reads and writes metadata. It never strips the mount path from `key`.
+    /// The path of a secret's metadata.
     pub(super) fn metadata(&self, key: &str) -> Result<String> {
+        self.literal_metadata(self.relative(key))
+    }
+
+    /// The remote key of the secret that a listing of the mount calls `name`, which may itself start with the mount
+    /// path.
+    pub(super) fn key_of(&self, name: &str) -> String {
+        match self.relative(name) == name {
+            true => name.to_owned(),
+            false => format!("{}/{}{name}", self.path, if self.versioned { "data/" } else { "" }),
+        }
+    }
+
+    /// The path of a listing or of metadata, for a `key` from which the mount path is not stripped.
+    pub(super) fn literal_metadata(&self, key: &str) -> Result<String> {
         if !self.path.is_empty() || !self.versioned {
             self.join(&self.path, "metadata", key)
         } else if key.contains("data") {
@@ -58,16 +72,17 @@ impl Mount {
     /// Returns the API path of the metadata and versions of the KV v2 secret at `key`.
     pub(super) fn versions(&self, key: &str) -> Option<String> {
         if !self.path.is_empty() {
-            return self.metadata(self.relative(key)).ok();
+            return self.metadata(key).ok();
         }
         self.data(key).ok()?.split_once("/data/").map(|(mount, rest)| format!("{mount}/metadata/{rest}"))
     }
 
-    fn relative<'a>(&self, key: &'a str) -> &'a str {
+    /// `key` without the mount path, if it repeats that.
+    pub(super) fn relative<'a>(&self, key: &'a str) -> &'a str {
         match key
             .strip_prefix(&self.path)
             .and_then(|rest| rest.strip_prefix('/'))
-            .filter(|_| self.strips_prefix)
+            .filter(|_| self.strips_prefix && !self.path.is_empty())
         {
             Some(rest) if self.versioned => rest.strip_prefix("data/").unwrap_or(rest),
             Some(rest) => rest,
@@ -131,6 +146,8 @@ mod tests {
     fn metadata_paths_are_upstreams() {
         let cases = [
             (Some("kv"), true, "foo", Some("kv/metadata/foo")),
+            (Some("kv"), true, "kv/foo", Some("kv/metadata/foo")),
+            (Some("kv"), true, "kv/data/foo", Some("kv/metadata/foo")),
             (Some("kv"), false, "foo", Some("kv/foo")),
             (None, true, "kv/data/foo", Some("kv/metadata/foo")),
             (None, true, "kv/foo", None),

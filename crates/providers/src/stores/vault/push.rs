@@ -92,6 +92,9 @@ impl SecretWriter for Client {
                 "KV v1 keeps the marker in the key {METADATA}, so no value can be pushed there"
             )));
         }
+        if self.mount.versioned && property.is_empty() && json::loses_digits(&encode(&fields)) {
+            return Err(config("KV v2 would round a number in the value; write that number as a string"));
+        }
         if current.fields.as_ref().is_some_and(|stored| self.reads_alike(stored, &fields)) {
             return Ok(());
         }
@@ -275,8 +278,8 @@ impl Client {
         current.managed = metadata[METADATA][MARKER] == OWNER;
         current.metadata = metadata;
 
-        // If a key repeats the mount path, ESO marks another path. One with versions is another secret.
-        if let Some(stray) = self.mount.metadata(key).ok().filter(|stray| exists && *stray != path) {
+        // If a key repeats the mount path, ESO before 3.0 marks another path. One with versions is another secret.
+        if let Some(stray) = self.mount.literal_metadata(key).ok().filter(|stray| exists && *stray != path) {
             let metadata = match self.read_metadata(&stray).await {
                 Err(ProviderError { kind: FailureKind::Auth, .. }) if current.managed => Json::Null,
                 metadata => metadata?,

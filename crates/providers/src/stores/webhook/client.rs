@@ -9,7 +9,7 @@ use super::select;
 use crate::budget::{self, Budget};
 use crate::contract::{
     Address, Destination, Document, FailureKind, Found, Leftover, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config, reject_property,
 };
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
@@ -98,6 +98,10 @@ impl SecretsClient for Client {
 impl SecretWriter for Client {
     fn has_exact_addresses(&self) -> bool {
         !self.endpoint.has_body()
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

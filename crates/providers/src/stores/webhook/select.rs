@@ -6,17 +6,22 @@ use super::jsonpath;
 use crate::contract::{ProviderError, Result, SecretMap};
 use crate::json;
 
-/// The value at `path`, or the whole body for "". A list stands for its first element.
+/// The value at `path`, or the whole body for "". A list stands for its one value.
 pub(crate) fn value(body: &SecretBytes, path: &str) -> Result<SecretBytes> {
     if path.is_empty() {
         return Ok(body.clone());
     }
     let selected = select(body, path)?;
-    let mut first = selected.as_str();
-    while let Some(items) = json::items(first) {
-        first = items.first().ok_or_else(|| failure("filter worked but didn't get any result"))?.get();
+    let mut only = selected.as_str();
+    while let Some(items) = json::items(only) {
+        only = items.first().ok_or_else(|| failure("filter worked but didn't get any result"))?.get();
+        if items.iter().any(|item| item.get() != only) {
+            return Err(ProviderError::config(
+                "the JSON path selects several values; narrow it, as with [0]",
+            ));
+        }
     }
-    bytes(first)
+    bytes(only)
 }
 
 /// The members of the object at `path`, which may be encoded in a string.

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use coffer_http::Tls;
 use prost::Message;
 
 use super::key::AuthorizedKey;
+use super::spec::WorkloadIdentity;
 use super::{Spec, api_address};
 use crate::client::grpc::{Address, GrpcClient};
-use crate::client::{PAGE_LIMIT, Request};
+use crate::client::{HttpClient, PAGE_LIMIT, Request};
 use crate::contract::{ProviderContext, ProviderError, RemoteKey, Result, absent_if};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, grant, lifetime_until, metadata_client};
@@ -22,11 +24,19 @@ pub(super) struct Api {
     context: ProviderContext,
     grpc: GrpcClient,
     address: Address,
-    /// The key and IAM's address; `None` for the instance's service account.
-    key: Option<(AuthorizedKey, Address)>,
+    login: Login,
     token: TokenCache,
     /// The ID of the folder, which is set if remote keys are names.
     folder: Option<String>,
+}
+
+enum Login {
+    /// A key, and the address of IAM.
+    Key(Box<AuthorizedKey>, Address),
+    /// A ServiceAccount, and the client of the token service.
+    Federated(WorkloadIdentity, Box<HttpClient>),
+    /// The instance's service account.
+    Instance,
 }
 
 impl Api {
@@ -38,8 +48,8 @@ impl Api {
         endpoint: &str,
     ) -> Result<Self> {
         let discovery = api_address(&spec)?;
-        let key = match spec.auth.authorized_key_secret_ref.filter(|selector| !selector.name.is_empty()) {
-            Some(selector) => Some(AuthorizedKey::parse(&context.secret(&selector).await?)?),
+        let key = match spec.auth.authorized_key() {
+            Some(selector) => Some(AuthorizedKey::parse(&context.secret(selector).await?)?),
             None => None,
         };
         let authority = match spec.ca_provider {
@@ -49,19 +59,27 @@ impl Api {
             None => None,
         };
 
-        let grpc = GrpcClient::new(context, provider, authority)?;
+        let grpc = GrpcClient::new(context, provider, authority.clone())?;
         let endpoints = list_endpoints(&grpc, &discovery).await?;
         let address = |id: &str| match endpoints.get(id) {
             Some(address) => Address::parse(address),
             None => Err(ProviderError::retryable(format!("the API endpoint lists no service {id:?}"))),
         };
 
+        let login = match (spec.auth.workload_identity, key) {
+            (Some(identity), _) => {
+                let http = context.http(provider, Tls { authority, identity: None }.into())?;
+                Login::Federated(identity, Box::new(http))
+            }
+            (None, Some(key)) => Login::Key(Box::new(key), address("iam")?),
+            (None, None) => Login::Instance,
+        };
         let api = Self {
             provider,
             context: context.clone(),
             grpc,
             address: address(endpoint)?,
-            key: key.map(|key| address("iam").map(|iam| (key, iam))).transpose()?,
+            login,
             token: TokenCache::new(context.clock().clone()),
             folder: spec.fetching.and_then(|fetching| fetching.by_name).map(|by_name| by_name.folder_id),
         };
@@ -88,7 +106,14 @@ impl Api {
     }
 
     async fn login(&self) -> Result<Grant> {
-        let Some((key, iam)) = &self.key else { return self.instance_token().await };
+        match &self.login {
+            Login::Key(key, iam) => self.key_token(key, iam).await,
+            Login::Federated(identity, http) => identity.exchange(http, &self.context).await,
+            Login::Instance => self.instance_token().await,
+        }
+    }
+
+    async fn key_token(&self, key: &AuthorizedKey, iam: &Address) -> Result<Grant> {
         let request = CreateToken { jwt: key.jwt(self.context.clock().now().as_second())? };
         let Token { iam_token, expires_at } = self.grpc.call(iam, CREATE_TOKEN, &request).await?;
         if iam_token.is_empty() {

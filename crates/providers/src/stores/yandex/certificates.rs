@@ -29,13 +29,13 @@ impl StoreBackend for CertificateManager {
     const ABSENCE: Evidence = Evidence::OwnError;
     const TESTED: Tested = Tested {
         witness: Witness::Mock,
-        details: "a mock, shared with ESO 0.16.2 except for `version`, `byName` and the instance's service \
-                  account.",
+        details: "a mock, shared with ESO 0.16.2 except for `version`, `byName`, `workloadIdentity` and the \
+                  instance's service account.",
     };
     type Spec = Spec;
 
-    fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {
-        super::validate(spec)
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        super::validate(spec, scope)
     }
 
     fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {

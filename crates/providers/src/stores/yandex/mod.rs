@@ -3,6 +3,7 @@
 mod api;
 #[cfg(feature = "yandexcertificatemanager")]
 mod certificates;
+mod federation;
 mod key;
 #[cfg(feature = "yandexlockbox")]
 mod lockbox;
@@ -16,11 +17,19 @@ use spec::Fetching;
 pub use spec::Spec;
 
 use super::cloud::or;
+use super::support::require_namespace;
 use crate::client::grpc::Address;
-use crate::contract::{OwnIdentity, Result, config, lacks};
+use crate::contract::{OwnIdentity, Result, Scope, config, lacks};
 
-fn validate(spec: &Spec) -> Result<Vec<String>> {
+fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
     api_address(spec)?;
+    if let Some(identity) = &spec.auth.workload_identity {
+        if spec.auth.authorized_key().is_some() {
+            return Err(config("auth.workloadIdentity and authorizedKeySecretRef are mutually exclusive"));
+        }
+        identity.checked_url()?;
+        require_namespace(scope, identity.service_account_ref.namespace.as_deref())?;
+    }
     match &spec.fetching {
         Some(Fetching { by_name: Some(by_name), .. }) if by_name.folder_id.is_empty() => {
             Err(config("folderID is required when fetching policy is 'byName'"))
@@ -38,6 +47,7 @@ fn api_address(spec: &Spec) -> Result<Address> {
 }
 
 fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {
-    lacks(&spec["auth"]["authorizedKeySecretRef"], &["name"])
-        .then(|| OwnIdentity::new("a spec without auth.authorizedKeySecretRef"))
+    let auth = &spec["auth"];
+    (lacks(&auth["authorizedKeySecretRef"], &["name"]) && lacks(auth, &["workloadIdentity"]))
+        .then(|| OwnIdentity::new("a spec without auth.authorizedKeySecretRef or auth.workloadIdentity"))
 }

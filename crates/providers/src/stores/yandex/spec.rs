@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::references::SecretKeySelector;
+use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
 /// Reads from one Yandex Cloud service.
 #[derive(Deserialize, JsonSchema)]
@@ -24,7 +24,29 @@ pub struct Spec {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Auth {
     /// A service account's authorized key, as JSON.
-    pub(super) authorized_key_secret_ref: Option<SecretKeySelector>,
+    authorized_key_secret_ref: Option<SecretKeySelector>,
+    /// Exchanges the token of a ServiceAccount.
+    pub(super) workload_identity: Option<WorkloadIdentity>,
+}
+
+impl Auth {
+    pub(super) fn authorized_key(&self) -> Option<&SecretKeySelector> {
+        self.authorized_key_secret_ref.as_ref().filter(|selector| !selector.name.is_empty())
+    }
+}
+
+#[derive(Clone, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct WorkloadIdentity {
+    /// The ID of the Yandex Cloud service account.
+    #[serde(rename = "iamServiceAccountID")]
+    #[schemars(length(min = 1))]
+    pub(super) iam_service_account_id: String,
+    /// The ServiceAccount. It needs the `audiences` of the federation.
+    pub(super) service_account_ref: ServiceAccountSelector,
+    /// `HOST:PORT` of the token service. Defaults to `auth.yandex.cloud:443`.
+    #[serde(default)]
+    pub(super) token_exchange_endpoint: String,
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -380,8 +380,8 @@ impl Subject for Remote {
     }
 
     fn features(&self) -> &'static [Feature] {
-        use Feature::{Binary, Delete, Empty, Exists, Find, Push, Read};
-        &[Read, Empty, Binary, Find, Push, Exists, Delete]
+        use Feature::{Absent, Binary, Delete, Empty, Exists, Find, Push, Read};
+        &[Read, Absent, Empty, Binary, Find, Push, Exists, Delete]
     }
 
     fn spec(&self) -> Json {

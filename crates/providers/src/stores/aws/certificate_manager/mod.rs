@@ -17,7 +17,7 @@ use serde_json::{Value as Json, json};
 use super::names::Names;
 use crate::contract::{
     Document, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, absent_if, config,
+    Validation, config,
 };
 use crate::credentials::aws::Api;
 use crate::credentials::encrypted_key;
@@ -80,8 +80,10 @@ impl SecretsClient for CertificateManager {
             return Err(config("certificate ARN must be specified in remoteRef.key"));
         }
         let public = self.api.call("GetCertificate", &resource(arn)).await;
-        let public = public
-            .map_err(|failure| absent_if(failure.code == "ResourceNotFoundException", failure.error))?;
+        let public = public.map_err(|failure| match failure.code == "ResourceNotFoundException" {
+            true => ProviderError::not_found(),
+            false => failure.error,
+        })?;
         string(&public, "Certificate")?;
         if let Some((_, document)) = self.exports.lock().get(arn).filter(|(known, _)| *known == public) {
             return Ok(document.clone());

@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 use super::{CertificateManager, UNIX_LINES, cache, resource};
 use crate::contract::{
     Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, SourceSecret, config,
+    reject_property,
 };
 use crate::stores::aws::{listed, names, tags};
 use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, string};
@@ -34,6 +35,10 @@ impl SecretWriter for CertificateManager {
 
     fn stores_keys(&self) -> bool {
         false
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::{ParameterStore, resource};
 use crate::contract::{
     Address, Destination, FailureKind, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result,
-    SecretWriter,
+    SecretWriter, reject_property,
 };
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, listed, names, tags};
@@ -46,6 +46,10 @@ impl SecretWriter for ParameterStore {
 
     fn version_prefix(&self) -> Option<&'static str> {
         Some("")
+    }
+
+    fn check_property(&self, property: &str) -> Result<()> {
+        reject_property(property)
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

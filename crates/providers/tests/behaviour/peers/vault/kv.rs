@@ -39,7 +39,7 @@ async fn only_a_missing_or_deleted_secret_is_absent() {
     for (provider, mount, version, key) in [
         ("vault", "unmounted", 2, "kept"),
         ("vault", "absent", 1, "kept"),
-        ("openBao", "absent", 2, "deleted"),
+        ("openBao", "unmounted", 2, "kept"),
     ] {
         let clients = world.open(provider, &server.spec(&world, mount, version)).await.unwrap();
         let error = clients.reader.get_secret_map(&remote_ref(key, "")).await.unwrap_err();
@@ -193,7 +193,9 @@ async fn vaults_412_is_retried_on_every_request_of_a_push() {
 async fn a_number_that_the_server_spells_differently_makes_no_further_version() {
     let (world, server) = (World::default(), Server::shared());
     let clients = engine(&world, &server, "numbers", &[]).await;
-    let value = br#"{"ratio":1.0,"nested":[0.10,1e2],"id":1234567890123456789}"#;
+    let value = br#"{"ratio":1.0,"nested":[0.10,1e2],"id":1234567890}"#;
+    let rounded = push(&clients, &push_ref("app", ""), br#"{"id":1234567890123456789}"#).await;
+    assert!(rounded.unwrap_err().to_string().contains("would round"));
     for _ in 0..2 {
         push(&clients, &push_ref("app", ""), value).await.unwrap();
     }
@@ -242,5 +244,59 @@ async fn the_metadata_of_a_missing_key_is_absent_unless_the_mount_has_another_ve
         let error = clients.reader.get_secret(&reference).await.map(drop).unwrap_err();
         assert!(!error.is_not_found());
         assert_eq!(error.for_optional_read().is_not_found(), version == 2);
+    }
+}
+
+#[tokio::test]
+async fn metadata_and_searches_follow_a_key_that_repeats_the_mount() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "twice", &["app/db", "twice/app/db"]).await;
+    server.put("twice/metadata/app/db", json!({"custom_metadata": {"team": "a"}}));
+    let mut metadata = remote_ref("twice/app/db", "");
+    metadata.remote.metadata = true;
+    assert_eq!(shown(&clients.reader.get_secret_map(&metadata).await.unwrap())["team"], "a");
+
+    let found = async |find| shown(&clients.reader.get_all_secrets(&find).await.unwrap());
+    let (outer, inner) = (r#"{"at":"app/db"}"#, r#"{"at":"twice/app/db"}"#);
+    let below =
+        Find { path: Some("twice/app".to_owned()), tags: strings(&[("team", "a")]), ..Find::default() };
+    assert_eq!(found(below).await, json!({"twice/app/db": outer}));
+    // A folder with the name of the mount has secrets of its own.
+    assert_eq!(found(Find::default()).await, json!({"app/db": outer, "twice/app/db": inner}));
+}
+
+#[tokio::test]
+async fn open_bao_reads_paths_and_metadata_and_searches_one_folder_by_tags() {
+    let (world, server) = (World::default(), Server::shared());
+    engine(&world, &server, "bao-tags", &["app/one", "app/two", "app/sub/three"]).await;
+    let clients = world.open("openBao", &server.spec(&world, "bao-tags", 2)).await.unwrap();
+    push(&clients, &push_ref("app/pushed", ""), br#"{"db":{"user":"ada"}}"#).await.unwrap();
+    assert_eq!(read(&clients, "app/pushed", "db.user").await.unwrap(), "ada");
+    let mut metadata = remote_ref("app/pushed", "");
+    metadata.remote.metadata = true;
+    assert_eq!(
+        shown(&clients.reader.get_secret_map(&metadata).await.unwrap())["managed-by"],
+        "external-secrets"
+    );
+
+    let keys = async |tags| {
+        let find = Find { path: Some("app".to_owned()), tags: strings(tags), ..Find::default() };
+        Vec::from_iter(clients.reader.get_all_secrets(&find).await.unwrap().into_keys())
+    };
+    assert_eq!(keys(&[]).await, ["one", "pushed", "two"]);
+    assert_eq!(keys(&[("managed-by", "external-secrets")]).await, ["pushed"]);
+}
+
+#[tokio::test]
+async fn a_push_fails_before_kv_v2_rounds_a_number() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "digits", &[]).await;
+    for (value, is_kept) in [
+        (r#"{"a":[{"id":12345678901234567891}]}"#, false),
+        (r#"{"a":0.12345678901234567891}"#, false),
+        (r#"{"a":"12345678901234567891","b":-1.50,"c":1e30}"#, true),
+    ] {
+        assert_eq!(push(&clients, &push_ref("app", ""), value.as_bytes()).await.is_ok(), is_kept, "{value}");
+        assert_eq!(read(&clients, "app", "").await.is_ok(), is_kept, "{value}");
     }
 }

@@ -64,10 +64,7 @@ impl Subject for Engine {
     }
 
     fn features(&self) -> &'static [Feature] {
-        match self.key() {
-            "vault" => &[Read, Absent, Empty, Find, Push, Exists, Delete, Ownership, Login],
-            _ => &[Read, Empty, Find, Login],
-        }
+        &[Read, Absent, Empty, Find, Push, Exists, Delete, Ownership, Login]
     }
 
     fn spec(&self) -> Json {

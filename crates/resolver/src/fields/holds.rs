@@ -10,17 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use coffer_model::ObjectRef;
-use coffer_resolver::stores::{Store, StoreGuard};
-use coffer_resolver::{CLUSTER_SECRET_STORES, Error, ErrorKind, SECRET_STORES};
+use coffer_providers::contract::Provider;
 use coffer_runtime::api::{Api, ApiError, Resource};
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::fields::{ANY, Fields};
+use super::{ANY, Fields};
+use crate::stores::Store;
+use crate::{CLUSTER_SECRET_STORES, Error, ErrorKind, SECRET_STORES};
 
 /// The least time between two reads of an installed CRD's schema. The document is large, so it is read only for an
 /// object whose unknown field would otherwise hold a step.
@@ -32,11 +32,11 @@ const LOGIN_WORDS: [&str; 7] =
     ["auth", "credential", "identity", "login", "principal", "role", "serviceaccount"];
 
 /// Compares the unknown fields of stores and generators with their defaults in the installed CRDs.
-pub(crate) struct FieldHolds {
+pub struct FieldHolds {
     api: Api,
     clock: Arc<dyn Clock>,
     /// The specs of the stores that have an unknown field.
-    pub(crate) specs: Mutex<BTreeMap<ObjectRef, Json>>,
+    pub specs: Mutex<BTreeMap<ObjectRef, Json>>,
     /// The schemas of the installed CRDs by kind. The lock is held during a read, so that callers share its result.
     installed: tokio::sync::Mutex<BTreeMap<&'static str, Installed>>,
 }
@@ -86,10 +86,11 @@ impl Step {
     .step.consequence(),
     .failure.as_ref().map(|error| format!(" (cannot read the CRD's defaults from /openapi/v3: {error})")).unwrap_or_default()
 )]
-pub(crate) struct Hold {
+pub struct Hold {
     object: ObjectRef,
     step: Step,
-    pub(crate) paths: BTreeSet<String>,
+    /// The fields, such as `spec.provider.vault.auth.later`.
+    pub paths: BTreeSet<String>,
     failure: Option<ApiError>,
 }
 
@@ -99,18 +100,13 @@ impl FieldHolds {
     }
 
     /// Why nothing may be pushed or deleted through `store`, if it sets an unknown field.
-    pub(crate) async fn of_writes(&self, store: &ObjectRef) -> Option<Hold> {
+    pub async fn of_writes(&self, store: &ObjectRef) -> Option<Hold> {
         let spec = self.specs.lock().get(store).cloned()?;
         self.hold(store_resource(store), store, &spec, Step::Write).await
     }
 
     /// Why the store or generator `object` may not log in, if an unknown field of its `spec` is part of its login.
-    pub(crate) async fn of_login(
-        &self,
-        resource: &Resource,
-        object: &ObjectRef,
-        spec: &Json,
-    ) -> Option<Hold> {
+    pub async fn of_login(&self, resource: &Resource, object: &ObjectRef, spec: &Json) -> Option<Hold> {
         self.hold(resource, object, spec, Step::Login).await
     }
 
@@ -160,18 +156,18 @@ impl FieldHolds {
         let name = format!("{}.{version}.{kind}", Vec::from_iter(group.rsplit('.')).join("."));
         Ok(Fields::deserialize(&document["components"]["schemas"][name]).unwrap_or_default())
     }
-}
 
-#[async_trait]
-impl StoreGuard for FieldHolds {
-    async fn check_login(&self, store: &Store) -> Result<(), Error> {
-        let Ok((provider, spec)) = &store.provider else { return Ok(()) };
+    /// Returns an error, which says why, if a login to `store` with its `provider` has to wait.
+    pub(crate) async fn check_login(&self, provider: &dyn Provider, store: &Store) -> Result<(), Error> {
+        let provider = store.provider.as_ref().ok().filter(|_| provider.has_built_in_spec());
+        let Some((key, spec)) = provider else { return Ok(()) };
         let object = reference(store);
-        let spec = json!({"provider": {provider: spec}});
+        let spec = json!({"provider": {key: spec}});
         as_result(self.of_login(store_resource(&object), &object, &spec).await)
     }
 
-    async fn check_write(&self, store: &Store) -> Result<(), Error> {
+    /// Returns an error, which says why, if writes to `store` have to wait.
+    pub(crate) async fn check_write(&self, store: &Store) -> Result<(), Error> {
         as_result(self.of_writes(&reference(store)).await)
     }
 }

@@ -1,4 +1,6 @@
-//! The names of the fields in a spec that this build knows. Pure.
+//! The names of the fields in a spec that this build knows, and the steps that wait for any other field.
+
+mod holds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
@@ -7,6 +9,11 @@ use coffer_runtime::api::Resource;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+pub use self::holds::{FieldHolds, Hold};
+
+/// Coffer's CRDs, one per line. `cargo xtask generate` writes them.
+pub const CRDS: &str = include_str!("crds.jsonl");
+
 /// The most unknown fields that are reported for one object.
 const MAX_PATHS: usize = 20;
 const MAX_NAME: usize = 63;
@@ -14,7 +21,7 @@ const MAX_NAME: usize = 63;
 /// A schema that is reduced to the names of its fields and their defaults.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Fields {
+pub struct Fields {
     properties: BTreeMap<Box<str>, Fields>,
     /// The schema of a list's items, or of a map's values.
     #[serde(alias = "additionalProperties")]
@@ -25,39 +32,38 @@ pub(crate) struct Fields {
 }
 
 /// The schema that accepts every field.
-pub(crate) static ANY: Fields =
-    Fields { properties: BTreeMap::new(), items: None, is_open: true, default: None };
+pub static ANY: Fields = Fields { properties: BTreeMap::new(), items: None, is_open: true, default: None };
 
 impl Fields {
     /// The fields of a resource's `spec`. Each CRD is decoded when it is first needed.
-    pub(crate) fn of(resource: &Resource) -> &'static Self {
-        static CRDS: LazyLock<Vec<(&str, OnceLock<Fields>)>> =
-            LazyLock::new(|| super::GENERATED.lines().map(|line| (line, OnceLock::new())).collect());
+    pub fn of(resource: &Resource) -> &'static Self {
+        static DECODED: LazyLock<Vec<(&str, OnceLock<Fields>)>> =
+            LazyLock::new(|| CRDS.lines().map(|line| (line, OnceLock::new())).collect());
         // The name is part of the metadata, which comes before the long spec.
         let name = format!(r#""name":"{}.{}""#, resource.plural, resource.group);
         let is_named = |line: &str| line.split_once(r#""spec":"#).is_some_and(|it| it.0.contains(&name));
-        let crd = CRDS.iter().find(|(line, _)| is_named(line));
+        let crd = DECODED.iter().find(|(line, _)| is_named(line));
         crd.and_then(|(line, fields)| fields.get_or_init(|| decode(line)).member("spec")).unwrap_or(&ANY)
     }
 
     /// The fields of a member of a map, or `None` if that member is unknown.
-    pub(crate) fn member(&self, name: &str) -> Option<&Self> {
+    pub fn member(&self, name: &str) -> Option<&Self> {
         self.properties.get(name).or(self.items.as_deref()).or(self.is_open.then_some(&ANY))
     }
 
     /// The fields of each item of a list.
-    pub(crate) fn item(&self) -> &Self {
+    pub fn item(&self) -> &Self {
         self.items.as_deref().unwrap_or(&ANY)
     }
 
     /// The first paths in `spec` that are unknown, with `[]` for any index and `*` for any key of a map.
-    pub(crate) fn unknown(&self, spec: &Json) -> BTreeSet<String> {
+    pub fn unknown(&self, spec: &Json) -> BTreeSet<String> {
         self.unknown_and_set(spec, &ANY)
     }
 
     /// The first paths in `spec` that this build does not know, except the fields that have their default in the
     /// `installed` schema.
-    pub(crate) fn unknown_and_set(&self, spec: &Json, installed: &Self) -> BTreeSet<String> {
+    fn unknown_and_set(&self, spec: &Json, installed: &Self) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         self.search(spec, installed, &mut "spec".to_owned(), &mut found);
         found
@@ -134,10 +140,10 @@ fn decode(crd: &str) -> Fields {
 
 #[cfg(test)]
 mod tests {
-    use coffer_resolver::{EXTERNAL_SECRETS, SECRET_STORES};
     use serde_json::json;
 
     use super::*;
+    use crate::{EXTERNAL_SECRETS, SECRET_STORES};
 
     fn unknown(resource: &Resource, spec: &Json) -> Vec<String> {
         Fields::of(resource).unknown(spec).into_iter().collect()
@@ -154,7 +160,8 @@ mod tests {
         let store = json!({"provider": {"vault": {"headers": {"any": "x"}, "token:hunter2": null}}});
         assert_eq!(unknown(&SECRET_STORES, &store), ["spec.provider.vault.token"]);
         let push = json!({"data": [{"metadata": {"any": {"thing": [{"goes": 1}]}}}]});
-        assert!(unknown(&crate::push_record::object::PUSH_SECRETS, &push).is_empty());
+        let pushes = Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
+        assert!(unknown(&pushes, &push).is_empty());
     }
 
     #[test]
@@ -166,7 +173,7 @@ mod tests {
 
     #[test]
     fn every_crd_has_fields() {
-        for crd in crate::crd::each(false) {
+        for crd in CRDS.lines().map(|line| serde_json::from_str::<Json>(line).unwrap()) {
             let text = |pointer| &*crd.pointer(pointer).unwrap().as_str().unwrap().to_owned().leak();
             let resource = Resource::cluster(text("/spec/group"), "", text("/spec/names/plural"), "");
             assert_eq!(unknown(&resource, &json!({"later": 1})), ["spec.later"], "{}", resource.plural);

@@ -35,7 +35,12 @@ impl Engines {
                          the mount exists, and that the login's policy covers it",
                     );
                 };
-                let found = (mount.to_owned(), engine.to_owned());
+                // With this option, each read of a KV engine creates a lease.
+                let is_leased = found["options"]["leased_passthrough"] == "true";
+                let found = (
+                    mount.to_owned(),
+                    if is_leased { format!("leased {engine}") } else { engine.to_owned() },
+                );
                 if mount.ends_with('/') && path.starts_with(mount) {
                     self.0.lock().push(found.clone());
                 }

@@ -10,8 +10,9 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::search::copies::isolation::Isolation;
-use crate::search::copies::values::ValueSearch;
+use crate::search::copies::locate::locate;
 use crate::search::copies::values::whole::CopiedValue;
+use crate::search::copies::values::{Value, ValueSearch};
 
 const OLD: &str = "old-value-001";
 const NEW: &str = "new-value-002";
@@ -225,8 +226,8 @@ async fn a_leaked_value_is_used_by_a_cron_job_between_its_runs() {
     let cron_job = json!({"metadata": {"namespace": "ns", "name": "export"},
         "spec": {"jobTemplate": {"spec": {"template": pod}}}});
     let client = client(vec![secret("ns", LONG, 1, json!({})), ("cronjobs", cron_job)]);
-    let values = crate::Value::from_file(LONG.as_bytes()).unwrap();
-    let found = crate::locate(&client, "ns", &values, &Options::new(Arc::new(SystemClock::new()))).await;
+    let values = Value::from_file(LONG.as_bytes()).unwrap();
+    let found = locate(&client, "ns", &values, &Options::new(Arc::new(SystemClock::new()))).await;
     assert_eq!(found.locations[0].workloads, ["CronJob/export"]);
 }
 

@@ -96,9 +96,9 @@ class Cluster:
     def status(self, namespace: str, path: str, status: Json) -> None:
         self.send("PATCH", namespace, f"{path}/status", {"status": status})
 
-    def pod(self, namespace: str, name: str, spec: Json, metadata: Json | None = None, started: str = "") -> None:
+    def pod(self, namespace: str, name: str, spec: Json, metadata: Json | None = None) -> None:
         pod = self.create(namespace, "pods", name, metadata, spec=spec)
-        state = {"running": {"startedAt": started or pod["metadata"]["creationTimestamp"]}}
+        state = {"running": {"startedAt": pod["metadata"]["creationTimestamp"]}}
         containers = [{"name": "app", "state": state}]
         self.status(namespace, f"pods/{name}", {"phase": "Running", "containerStatuses": containers})
 

@@ -3,7 +3,7 @@
 import re
 
 from cluster import Json, next_second, owned_by, variable
-from pages import LONG_AGO, MARKUP
+from pages import MARKUP
 from playwright.sync_api import Route, expect
 from stage import CANARY, LAPTOP, Stage
 
@@ -23,6 +23,9 @@ def install(stage: Stage) -> None:
     conditions = [{"type": "Ready", "status": "True", "reason": "Issued"}, {"type": "Paused", "status": "False"}]
     cluster.create("mail", "safes", "relay", status={"conditions": conditions})
     owner = owned_by("Safe", "relay", "example.com/v1")
+    for name in ["digest-0", "digest-1"]:
+        cluster.pod("mail", name, variable("relay"), owned_by("StatefulSet", "digest"))
+    next_second()
     cluster.create("mail", "secrets", "relay", owner, stringData={"password": CANARY})
     next_second()
     for name in ["crashes", "waits", "unused"]:
@@ -31,15 +34,13 @@ def install(stage: Stage) -> None:
     for secret, workload, pods, status in [
         ("relay", "archive", 2, {}),
         ("relay", "bounces", 1, {}),
-        ("relay", "digest", 2, {}),
         ("relay", "filter", 1, UNREADY),
         ("relay", "sender", 2, CRASHING),
         ("crashes", "crashes", 2, CRASHING),
         ("waits", "waits", 2, UNREADY),
     ]:
         for name in (f"{workload}-{number}" for number in range(pods)):
-            started = LONG_AGO if workload == "digest" else ""
-            cluster.pod("mail", name, variable(secret), owned_by("StatefulSet", workload), started)
+            cluster.pod("mail", name, variable(secret), owned_by("StatefulSet", workload))
             cluster.status("mail", f"pods/{name}", status)
 
 

@@ -5,7 +5,7 @@ import os
 import re
 from pathlib import Path
 
-from cluster import Cable, owned_by, variable
+from cluster import Cable, next_second, owned_by, variable
 from playwright.sync_api import expect
 from stage import CANARY, LAPTOP, Program, Stage
 
@@ -20,9 +20,12 @@ def install(stage: Stage) -> None:
     cluster = stage.cluster
     for namespace in ["billing", "platform"]:
         cluster.create("", "namespaces", namespace)
+    # These two are older than their Secrets.
+    cluster.pod("platform", "gateway", variable("service-42"))
+    cluster.pod("billing", "ledger-0", variable("ledger"), owned_by("StatefulSet", MARKUP))
+    next_second()
     for number in range(60):
         cluster.create("platform", "secrets", f"service-{number:02}", stringData={"password": UNRELATED})
-    cluster.pod("platform", "gateway", variable("service-42"), started=LONG_AGO)
     cluster.pod("billing", "invoices", variable("smtp"))
 
     cluster.create("", "nodes", "lost")
@@ -30,7 +33,6 @@ def install(stage: Stage) -> None:
     applied = json.dumps({"kind": "Secret", "stringData": {"password": f"{CANARY}-old"}})
     metadata = {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": applied, "note": CANARY}}
     cluster.create("billing", "secrets", "ledger", metadata, type=MARKUP, stringData={"password": UNRELATED})
-    cluster.pod("billing", "ledger-0", variable("ledger"), owned_by("StatefulSet", MARKUP), LONG_AGO)
     pod = cluster.create("billing", "pods", "ledger-1", spec=variable("ledger") | {"nodeName": "lost"})["metadata"]
     event = {"reason": "FailedMount", "message": f"{MARKUP} {CANARY}", "lastTimestamp": pod["creationTimestamp"]}
     cluster.create("billing", "events", "mount", involvedObject={"namespace": "billing", "uid": pod["uid"]}, **event)

@@ -7,8 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import Cluster, variable
-from pages import LONG_AGO
+from cluster import Cluster, next_second, variable
 from playwright.sync_api import expect
 from stage import CANARY, Stage
 
@@ -19,10 +18,15 @@ def measure(stage: Stage, size: int) -> None:
     def fill(first: int) -> None:
         cluster, team = Cluster(stage.flags.server, stage.flags.pki), f"team-{first // PER_NAMESPACE}"
         cluster.create("", "namespaces", team)
-        for number in range(first, min(size, first + PER_NAMESPACE)):
-            name = f"app-{number:05}"
+        names = [f"app-{number:05}" for number in range(first, min(size, first + PER_NAMESPACE))]
+        older = names[::10]
+        for name in older:
+            cluster.pod(team, name, variable(name))
+        next_second()
+        for name in names:
             cluster.create(team, "secrets", name, stringData={"password": CANARY})
-            cluster.pod(team, name, variable(name), started="" if number % 10 else LONG_AGO)
+            if name not in older:
+                cluster.pod(team, name, variable(name))
 
     def timed(what: str, action: Callable[[], object], result: str) -> None:
         started = time.monotonic()

@@ -72,12 +72,16 @@ def fill(pki: str, port: int, numbers: range) -> None:
     send(f"{rbac}/roles", reader | {"rules": [rule]})
     subject = {"kind": "ServiceAccount", "name": "default", "namespace": team}
     send(f"{rbac}/rolebindings", reader | {"roleRef": {"kind": "Role", "name": "reader"}, "subjects": [subject]})
+    older = {
+        number: send(f"namespaces/{team}/pods", pod(f"app-{number}", team)) for number in numbers if number % 10 == 0
+    }
+    time.sleep(1.1)
     for number in numbers:
         name, TEAMS[number] = f"app-{number}", team
         data = {"user": "app", "password": password(name)}
         send(f"namespaces/{team}/secrets", {"metadata": {"name": name}, "stringData": data})
-        created = send(f"namespaces/{team}/pods", pod(name, team))
-        started = created["metadata"]["creationTimestamp"] if number % 10 else "2020-01-01T00:00:00Z"
+        created = older.get(number) or send(f"namespaces/{team}/pods", pod(name, team))
+        started = created["metadata"]["creationTimestamp"]
         container = {"name": "app", "ready": True, "state": {"running": {"startedAt": started}}}
         created["status"] |= {"phase": "Running", "containerStatuses": [container]}
         del created["metadata"]["managedFields"]

@@ -100,7 +100,8 @@ fn harmless_writes(ns: &Namespace<'_>) {
     ns.pod(json!({"name": "job"}), &variable(&["job"], "a"));
     ns.status("pod/job", json!({"phase": "Succeeded"}));
     await_flagged(&monitor, &[]);
-    (0..2).for_each(|_| next_second());
+    // A container that has started within 5 s of a reverted change may have read it.
+    (0..6).for_each(|_| next_second());
 
     unheld.iter().chain(&["reverted"]).for_each(|name| write(ns, name, "1", &[NEW, "1"]));
     ["label", "apply-label"].iter().for_each(|name| write(ns, name, "2", &[OLD, "1"]));

@@ -103,7 +103,7 @@ pub(super) fn a_wait_assumes_that_files_are_read_once_unless_they_are_declared_r
     let warning =
         ["file updated", "may still use an older value", "coffer restart -n mounted secret/db --wait"];
     ns.expect(&format!("trace db {flags}"), 0, &warning);
-    ns.expect("trace --all --kubelet-sync-period=1s", 0, &["file updated", "Deployment/web"]);
+    ns.expect("trace --all --kubelet-sync-period=1s", 0, &["1 pod started before a file was updated"]);
     ns.expect("restart secret/db --dry-run", 0, &["would restart"]);
     ns.expect("restart --dry-run --kubelet-sync-period=1s", 0, &["not needed"]);
     let waiting = ns.wait(&format!("db {flags}"), "coffer restart -n mounted secret/db --wait");

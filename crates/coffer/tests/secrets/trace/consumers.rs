@@ -105,7 +105,7 @@ pub(super) fn a_wait_assumes_that_files_are_read_once_unless_they_are_declared_r
     ns.expect(&format!("trace db {flags}"), 0, &warning);
     ns.expect("trace --all --kubelet-sync-period=1s", 0, &["1 pod started before a file was updated"]);
     ns.expect("restart secret/db --dry-run", 0, &["would restart"]);
-    ns.expect("restart --dry-run --kubelet-sync-period=1s", 0, &["not needed"]);
+    ns.expect("restart --selector=!absent --dry-run --kubelet-sync-period=1s", 0, &["not needed"]);
     let waiting = ns.wait(&format!("db {flags}"), "coffer restart -n mounted secret/db --wait");
 
     let metadata = json!({"name": "db", "annotations": {"coffer.dev/files-reread": "true"}});

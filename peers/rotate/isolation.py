@@ -261,7 +261,7 @@ def allowed_mirror(site: Site, team: Client) -> None:
     user.create("Secret", "app", {REFLECTOR + "reflects": f"{team.name}/app"}, stringData=first)
     user.create("Secret", "by-hand", stringData=first)
     user.create("Secret", "embedded", stringData={"header": "Bearer " + first["token"]})
-    assert f"is isolated: {user.name}:Secret/embedded\n" in team.coffer("rotate", "es/app", "--dry-run")
+    assert f"is isolated: {user.name}:Secret/embedded\n" in team.coffer("rotate", "es/app", "--dry-run", code=1)
     team.coffer("rotate", "es/app")
     until("the hold", lambda: f"{user.name}:Secret/app" in str(team.send("GET", "Secret", "app.previous")))
     assert len(TOKENS[team.host]) == 2

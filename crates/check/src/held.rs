@@ -1,4 +1,4 @@
-//! Reports the replaced credentials that stay valid because a running process may hold them.
+//! Reports the replaced credentials that stay valid because a running process or a copy may hold them.
 
 use coffer_model::Object;
 use coffer_model::annotations::credentials;

@@ -8,7 +8,7 @@
 //! |---|---|---|---|
 //! | CRDs | The API server's discovery | ExternalSecret or SecretStore is not served as v1. Other missing kinds are a warning. | none |
 //! | storage | `/readyz` of Coffer's API server | Its disk or etcd is full. The other checks are then skipped. | none |
-//! | operator | Its Lease, which has its version, or else its Deployment | None runs, its Deployment has no ready pod, or it may not list pods and Leases. | `list` Leases and Deployments in all namespaces; for an operator without a Lease, `create` SubjectAccessReviews |
+//! | operator | Its Lease, which has its version, or else its Deployment | None runs, its Deployment has no ready pod, or it may not list pods, workloads and Leases. | `list` Leases and Deployments in all namespaces; for an operator without a Lease, `create` SubjectAccessReviews |
 //! | webhook | The dry run of an invalid ExternalSecret, in the namespace of your context or of `-n` | The API server cannot call it. The webhook is optional. | `get` ValidatingWebhookConfigurations, `create` ExternalSecrets |
 //! | rotations | The namespaces that the operator announces. A warning names each held credential, if you may `list` GeneratorStates. | An ExternalSecret has `coffer.dev/retire` in another namespace. | `list` Leases and Namespaces |
 //! | stores | Their Ready conditions | A store is not ready, or has no status. With `-n`, a ClusterSecretStore that the namespace does not use is a warning. | `list` both kinds |

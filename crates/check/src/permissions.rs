@@ -1,4 +1,4 @@
-//! Whether the operator may list the pods and processes that use a credential, without which it revokes none.
+//! Whether the operator may list the pods, workloads and processes that have a credential, without which it revokes none.
 //!
 //! An operator announces that in its Lease. For one without a Lease, the authorizer is queried about its ServiceAccount.
 
@@ -11,7 +11,7 @@ use crate::report::{Finding, Part, Severity};
 
 /// The remedy for a missing permission.
 pub const GRANT_LISTS: &str =
-    "grant list on pods and leases, as the chart and deploy/manifests of this release do";
+    "grant list on pods, workloads and leases, as the chart and deploy/manifests of this release do";
 
 /// The kinds that one operator may not list.
 pub(super) struct Review {
@@ -27,7 +27,7 @@ impl Review {
         match denied {
             Ok(denied) if denied.is_empty() => None,
             Ok(denied) => {
-                let kinds = denied.join(" and ");
+                let kinds = denied.join(", ");
                 let message = format!("{operator} may not list {kinds}, so replaced credentials stay valid");
                 Some(Finding::new(Part::Operator, Severity::Error, message).remedy(GRANT_LISTS))
             }

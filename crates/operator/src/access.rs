@@ -1,6 +1,7 @@
 //! Queries the authorizer about the operator's permissions. A denied request would look like an attack in the audit log.
 
-use coffer_runtime::api::{Api, ApiError, LEASES, ObjectKey, PODS, Resource};
+use coffer_inventory::kinds::PROGRAMS;
+use coffer_runtime::api::{Api, ApiError, LEASES, ObjectKey, Resource};
 use serde_json::{Value as Json, json};
 
 const OWN_REVIEWS: Resource =
@@ -47,11 +48,11 @@ pub(crate) async fn is_allowed(
     Ok(review["status"]["allowed"] == true)
 }
 
-/// The kinds that show which processes use a credential, and that `user` may not list in `namespace`, or with "" in
+/// The kinds that show which processes and workloads have a credential, and that `user` may not list in `namespace`, or with "" in
 /// all. An operator that lacks one of them revokes no replaced credential.
 pub async fn denied_lists(api: &Api, user: User<'_>, namespace: &str) -> Result<Vec<String>, ApiError> {
     let mut denied = Vec::new();
-    for resource in [PODS, LEASES] {
+    for resource in PROGRAMS.into_iter().chain([LEASES]) {
         if !is_allowed(api, user, "list", &resource, &ObjectKey::new(namespace, "")).await? {
             denied.push(resource.plural.to_owned());
         }

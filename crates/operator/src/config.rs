@@ -22,6 +22,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_inventory::consumers::settings::KUBELET_SYNC_PERIOD;
 use coffer_providers::contract::{Ambient, Calls, GeneratorKind, Provider};
 use coffer_providers::registry;
 use coffer_resolver::{Resolver, TrustedNamespaces};
@@ -118,6 +119,8 @@ pub struct OperatorConfig {
     /// The settings of rotations. With `None`, an ExternalSecret with `coffer.dev/retire` has nothing restarted or
     /// retired.
     pub rotations: Option<Rotations>,
+    /// `--rotation-kubelet-sync-period`. The [`Rotations::holders`] need the same setting.
+    pub kubelet_sync_period: Duration,
     /// `--login-check-interval`: the time between two checks of a current credential. Zero turns them off.
     pub login_check_interval: Duration,
     /// The namespace that gets the events about namespaces which are being deleted, and the signing key.
@@ -172,6 +175,7 @@ impl OperatorConfig {
             health: None,
             idle_on_standby: false,
             rotations: None,
+            kubelet_sync_period: KUBELET_SYNC_PERIOD,
             login_check_interval: Duration::from_secs(300),
             own_namespace: "kube-system".to_owned(),
             internal_secret_labels: Vec::new(),
@@ -229,6 +233,7 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>, rol
         ambient: config.ambient.clone(),
         generators: config.generators.clone(),
         rotations: config.rotations.clone(),
+        kubelet_sync_period: config.kubelet_sync_period,
         login_check_interval: config.login_check_interval,
         login_check_hosts: config.login_check_hosts.clone(),
         // An operator for one namespace may not write events in another.
@@ -253,5 +258,8 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>, rol
         reliant_objects: ReliantObjects::default(),
         unknown_fields: UnknownFields::new(field_holds),
         name_warnings: Default::default(),
+        processes: Default::default(),
+        workloads: Default::default(),
+        copy_searches: Default::default(),
     }
 }

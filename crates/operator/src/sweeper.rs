@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_inventory::input::InputKind;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
@@ -11,7 +12,7 @@ use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 
 use crate::api::object;
-use crate::context::processes::{Processes, Unlisted};
+use crate::context::processes::{Listed, Unlisted};
 use crate::context::schedule;
 use crate::context::shared::Shared;
 use crate::credential::ledger::{self, saved};
@@ -122,9 +123,10 @@ async fn sweep_copy(
         if let Some(end) = end.filter(|end| gets_grace && now < *end) {
             return Ok(Some(schedule::span(now, end)));
         }
-        match Processes::default().of(shared, &target).await {
+        match shared.running(&target.namespace, Some(*note.times().end()), Listed::Pods).await {
             Ok(running) => {
-                is_kept = running.iter().any(|it| it.may_have_read(note.times()));
+                is_kept =
+                    running.reads(InputKind::Secret, &target).iter().any(|it| it.may_have_read(note.times()));
                 was_held |= is_kept;
             }
             Err(Unlisted) => is_kept = note.is_presumed_held(&all) && is_cached(shared, &target),

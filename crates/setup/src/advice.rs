@@ -1,8 +1,10 @@
 //! The text for standard error: what the manifests do, and what a person has to do first. Pure.
 
 use coffer_model::annotations::login::IGNORED_SECRETS;
+use coffer_model::annotations::rotation::ACKNOWLEDGED_HOLDERS;
 use coffer_providers::login::guesses::guesses;
 use coffer_resolver::managed::LAST_APPLIED;
+use coffer_trace::Searchable;
 use coffer_types::terminal::{printable, quote};
 use serde_json::json;
 
@@ -33,8 +35,14 @@ pub struct Surroundings {
     pub administrator: Option<String>,
     /// Whether it is certain that no running operator rotates in the namespace.
     pub lacks_operator: bool,
-    /// The copies of the Secret's values, and the other objects that refer to it.
+    /// Whether the operator isolates the namespace, or may.
+    pub is_isolated: bool,
+    /// The copies of the Secret's values and the other objects that refer to it, as far as the operator sees them.
     pub other_holders: Vec<String>,
+    /// The holders that isolation hides from the operator.
+    pub not_awaited: Vec<String>,
+    /// Whether the namespace is isolated, and a search of all namespaces has found no such holder.
+    pub has_no_hidden_copy: bool,
     /// What could not be checked, each with its cause.
     pub not_checked: Vec<String>,
     /// The flags that make a suggested command select the same cluster and namespace, each preceded by a space.
@@ -62,6 +70,55 @@ impl Advice<'_> {
         // Names from the cluster must not control the terminal.
         let joined = |lines: &Vec<String>| Vec::from_iter(lines.iter().map(|it| printable(it))).join("\n");
         Vec::from_iter(paragraphs.iter().filter(|it| !it.is_empty()).map(joined)).join("\n\n")
+    }
+
+    /// Whether the rotation would end the present credential under a holder that the operator cannot see, or has to
+    /// wait until a person has dealt with it.
+    pub fn has_loss(&self) -> bool {
+        !self.surroundings.not_awaited.is_empty() && self.proposal.method() != Some(Method::Role)
+    }
+
+    /// What a person has to do about the copies that isolation hides from the operator.
+    fn hidden_copies(&self) -> Vec<Item> {
+        let Surroundings { is_isolated, not_awaited, has_no_hidden_copy, .. } = self.surroundings;
+        let mut items = Vec::new();
+        if !not_awaited.is_empty() {
+            let remedy = match self.has_loss() {
+                true => {
+                    "They would lose their login, so make each a declared copy, or give it a login of its own."
+                }
+                false => "Update them before you end the present password.",
+            };
+            items.push(vec![format!(
+                "The operator isolates this namespace, and so does not wait for these holders: {}. {remedy}",
+                named(not_awaited)
+            )]);
+        }
+        if *is_isolated
+            && not_awaited.is_empty()
+            && !has_no_hidden_copy
+            && self.proposal.method() == Some(Method::ServerReadsSecret)
+        {
+            items.push(vec![
+                "You may not search other namespaces, and a copy there loses its login when the server gets the new password. \
+                 Have an administrator run this command before you apply the manifests."
+                    .to_owned(),
+            ]);
+        }
+        let waits = |searchable| {
+            searchable == Searchable::Nowhere || searchable != Searchable::Always && !has_no_hidden_copy
+        };
+        if let Some((login, _)) = self.proposal.ended_login().filter(|(_, it)| *is_isolated && waits(*it)) {
+            let acknowledgement =
+                quote(&format!("{ACKNOWLEDGED_HOLDERS}=Key/{}", login.password_key)).to_string();
+            items.push(vec![
+                "The password is too short for the operator to find its copies, so it stays valid until you confirm that \
+                 no other namespace has one:"
+                    .to_owned(),
+                self.kubectl(&format!("annotate secret {} {acknowledgement}", quote(self.target()))),
+            ]);
+        }
+        items
     }
 
     fn login(&self) -> Option<(&Login, Method)> {
@@ -186,6 +243,7 @@ impl Advice<'_> {
     /// sentence, followed by its commands.
     fn preparations(&self) -> Vec<Item> {
         let mut items = self.administrator();
+        items.extend(self.hidden_copies());
         if let Some((login, _)) = self.login().filter(|_| self.application.administered.is_empty())
             && let Some(("ConfigMap", name)) = login.tls.and_then(|mode| authority(self.application, mode))
         {
@@ -373,11 +431,7 @@ impl Advice<'_> {
                 .push(format!("No workload reads Secret {}, so none was checked.", self.application.name()));
         }
         if !self.surroundings.other_holders.is_empty() {
-            let all = &self.surroundings.other_holders;
-            let mut holders = all[..all.len().min(MAX_HOLDERS)].join(", ");
-            if MAX_HOLDERS < all.len() {
-                holders += &format!(" and {} more", all.len() - MAX_HOLDERS);
-            }
+            let holders = named(&self.surroundings.other_holders);
             remarks.push(format!(
                 "These may hold the Secret's values too: {holders}. A rotation waits for a copy, but not for Helm's \
                  record of a release; a rollback to that release brings the old password back."
@@ -500,4 +554,14 @@ fn section(heading: &str, items: Vec<Item>) -> Vec<String> {
         lines.extend(item.iter().enumerate().map(|(index, line)| format!("{}{line}", indent(index))));
     }
     lines
+}
+
+/// The first of the `holders`, and the number of the others.
+fn named(holders: &[String]) -> String {
+    let (first, others) = holders.split_at(holders.len().min(MAX_HOLDERS));
+    if others.is_empty() {
+        first.join(", ")
+    } else {
+        format!("{} and {} more", first.join(", "), others.len())
+    }
 }

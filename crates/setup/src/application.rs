@@ -83,7 +83,7 @@ impl Application {
         let mut application = Self::of(secret);
         application.external_secret = external_secret.cloned();
         application.taken_names = all.iter().filter_map(name_of).collect();
-        match coffer_holders::workloads(client, namespace).await {
+        match coffer_inventory::workload::listing::workloads(client, namespace).await {
             Ok(workloads) => application.select_consumers(&workloads),
             Err(error) => application.unlisted = Some(error.message),
         }

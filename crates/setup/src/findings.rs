@@ -6,7 +6,7 @@
 //! | A database server reads the password. | 1 |
 //! | A pod has no workload, and the old password ends at once. | 1 |
 //! | A workload stops its only pod to restart. | 0 |
-//! | An object has a copy of the password, or refers to the Secret. | 0 |
+//! | An object has a copy of the password, or refers to the Secret. | 0, or 1 if the operator would end the password without seeing it |
 
 use coffer_resolver::login_keys::{Consumer, Container, LoginKeys, Outputs, PasswordOnly};
 use coffer_resolver::spec::ExternalSecret;

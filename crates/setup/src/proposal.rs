@@ -10,10 +10,11 @@ use std::collections::BTreeSet;
 
 use clap::ValueEnum as _;
 use coffer_model::annotations::login::CHECK;
-use coffer_model::annotations::rotation::{KEEP_FOR, RETIRE, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{ACKNOWLEDGED_HOLDERS, KEEP_FOR, RETIRE, WHEN_UNUSED};
 use coffer_resolver::login_keys::refers_to;
 use coffer_resolver::managed::LAST_APPLIED;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_trace::Searchable;
 use coffer_types::user_error::UserError;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize as _;
@@ -36,7 +37,6 @@ pub(super) const GRACE: &str = "24h";
 /// The prefix that keeps the generator's outputs apart from the other values of an existing ExternalSecret.
 pub(super) const PREFIX: &str = "login_";
 const ESO_VERSION: &str = "external-secrets.io/v1";
-const ACKNOWLEDGED_HOLDERS: &str = "coffer.dev/acknowledged-holders";
 
 /// The manifests that `coffer setup` prints, with the decisions behind them.
 pub struct Proposal {
@@ -223,6 +223,23 @@ impl Proposal {
         if let Credential::Login(_, method) = self.credential { Some(method) } else { None }
     }
 
+    /// The present login, if the operator will end its password, and how far it can search for the copies of that.
+    pub(super) fn ended_login(&self) -> Option<(&Login, Searchable)> {
+        let Credential::Login(login, Method::InPlace | Method::SecondPassword) = &self.credential else {
+            return None;
+        };
+        Some((login, Searchable::of(&login.password.clone().into())))
+    }
+
+    /// Lets an isolated rotation end a password that is too short for its search of other namespaces. Call this only
+    /// if a search of all namespaces has found no copy that the operator would miss.
+    pub fn acknowledge_short_password(&mut self, application: &Application) {
+        if let Some((login, Searchable::WithoutIsolation)) = self.ended_login() {
+            let key = format!("Key/{}", login.password_key);
+            acknowledge(application, &mut self.external_secret["spec"]["target"]["template"], &[key]);
+        }
+    }
+
     /// Whether the account changes its own password, so that the target has the only login that can.
     pub(super) fn changes_itself(&self) -> bool {
         self.admin_secret.is_none() && self.method() != Some(Method::ServerReadsSecret)
@@ -319,13 +336,21 @@ fn copy_connection(from: &Json, to: &mut Json) {
 /// check shows that it has the new password.
 fn mark_for_cluster(application: &Application, template: &mut Json) {
     let Some(cluster) = application.owner.cluster() else { return };
-    let own = ["Cluster", "ServiceAccount"].map(|kind| format!("{kind}/{}", cluster.name));
+    acknowledge(
+        application,
+        template,
+        &["Cluster", "ServiceAccount"].map(|kind| format!("{kind}/{}", cluster.name)),
+    );
+    template["metadata"]["labels"][RELOAD_LABEL] = "true".into();
+}
+
+/// Has the `template` of a target acknowledge these `holders`, in addition to those that the Secret does.
+fn acknowledge(application: &Application, template: &mut Json, holders: &[String]) {
     let earlier =
         application.secret.annotation(ACKNOWLEDGED_HOLDERS).unwrap_or_default().split(',').map(str::trim);
-    let holders =
-        BTreeSet::from_iter(earlier.filter(|it| !it.is_empty()).chain(own.iter().map(String::as_str)));
-    template["metadata"]["annotations"][ACKNOWLEDGED_HOLDERS] = Vec::from_iter(holders).join(",").into();
-    template["metadata"]["labels"][RELOAD_LABEL] = "true".into();
+    let all =
+        BTreeSet::from_iter(earlier.filter(|it| !it.is_empty()).chain(holders.iter().map(String::as_str)));
+    template["metadata"]["annotations"][ACKNOWLEDGED_HOLDERS] = Vec::from_iter(all).join(",").into();
 }
 
 /// The entry of `dataFrom` for the generator `name`, whose version and kind `reference` has.

@@ -709,3 +709,42 @@ fn a_revocation_is_promised_only_for_a_password_that_the_generator_finds() {
         );
     }
 }
+
+#[test]
+fn a_short_password_is_acknowledged_only_after_a_complete_search_without_a_copy() {
+    let copy = || vec!["billing:Secret/db".to_owned()];
+    for (password, method, not_awaited, is_complete, expected) in [
+        ("Short-7-word", "--in-place", vec![], true, "acknowledged"),
+        ("Short-7-word", "--in-place", vec![], false, "waits"),
+        ("Short-7-word", "--in-place", copy(), true, "waits loses"),
+        ("plain", "--in-place", vec![], true, "waits"),
+        ("Long-enough-7-for-any-search", "--in-place", vec![], true, ""),
+        ("Long-enough-7-for-any-search", "--in-place", copy(), true, "loses"),
+        ("Short-7-word", "--role", copy(), true, ""),
+    ] {
+        let application = application(&[("password", password)], &[]);
+        let mut proposal = Proposal::new(&application, &flags(&format!("{SERVER} {method}"))).unwrap();
+        let has_no_hidden_copy = is_complete && not_awaited.is_empty();
+        if has_no_hidden_copy {
+            proposal.acknowledge_short_password(&application);
+        }
+
+        let surroundings =
+            Surroundings { is_isolated: true, not_awaited, has_no_hidden_copy, ..Surroundings::default() };
+        let findings = Findings::default();
+        let advice = Advice {
+            application: &application,
+            proposal: &proposal,
+            findings: &findings,
+            surroundings: &surroundings,
+        };
+        let found = [
+            ("acknowledged", proposal.external_secret.to_string().contains("Key/password")),
+            ("waits", advice.text().contains("acknowledged-holders=Key/password")),
+            ("loses", advice.has_loss()),
+        ];
+        let found = Vec::from_iter(found.into_iter().filter(|it| it.1).map(|it| it.0));
+        assert_eq!(found.join(" "), expected, "{password} {method}");
+        assert_eq!(advice.text().contains("billing:Secret/db"), !surroundings.not_awaited.is_empty());
+    }
+}

@@ -4,6 +4,7 @@
 //! `coffer-inventory` reads the objects and says
 //! which value each pod has. The rest has layers, each of which uses only those before it: `output` has the types of
 //! the reports, `search` finds copies and other holders, `evaluate` concludes, and `report` runs both.
+//! [`holders`] applies them to revocations.
 //! Values are compared in memory: no report has a value or a digest. This crate prints nothing.
 //!
 //! ```
@@ -32,6 +33,7 @@ pub mod csi;
 mod evaluate;
 #[cfg(test)]
 mod fixtures;
+pub mod holders;
 mod output;
 mod report;
 mod search;
@@ -57,6 +59,7 @@ pub use self::report::row::{ListedRotation, ListedSecret, Listing};
 pub use self::report::{gather, monitor};
 pub use self::search::copies::isolation::{HiddenCopies, Isolation};
 pub use self::search::copies::locate::{Location, Locations, locate};
+pub use self::search::copies::values::searchable::Searchable;
 pub use self::search::copies::values::whole::CopiedValue;
 pub use self::search::copies::values::{InvalidValue, Value, ValueSearch, has_same_credentials};
 pub use self::search::holders::table::{InvalidTable, ReferenceTable};

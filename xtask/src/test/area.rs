@@ -21,7 +21,7 @@ impl Area {
             }
             Self::Keys => "coffer/keys crypto/ keys/ kms-plugin/",
             Self::Secrets => {
-                "coffer/secrets coffer/coffer coffer/command_line check/ dotenv/ holders/ inventory/ model/ \
+                "coffer/secrets coffer/coffer coffer/command_line check/ dotenv/ inventory/ model/ \
                  operator/ providers/ resolver/ restart/ setup/ template/ trace/ ui/"
             }
         };

@@ -26,7 +26,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::input::InputKind;
-use crate::pod::uses::{OtherKeys, Use, UseKind};
+use crate::pod::uses::{Use, UseKind};
 use crate::pod::{Pod, Run};
 
 /// Seconds by which the kubelet's read of a variable may differ from the container's start, including clock skew.
@@ -162,11 +162,6 @@ impl<'a> Read<'a> {
     pub fn may_have_read(&self, times: RangeInclusive<i64>) -> bool {
         !self.follows(*times.end()) && times.start() <= self.times().end()
     }
-
-    /// Whether the process gets `key`, if the object has such a key. One that another object may override counts.
-    pub fn has_key(&self, key: &str) -> bool {
-        self.usage.bindings(&[key], &OtherKeys::new()).values().any(|it| it == key)
-    }
 }
 
 #[cfg(test)]
@@ -261,19 +256,5 @@ mod tests {
         unscheduled["spec"]["nodeName"].take();
         let found = [finished, waiting, unreported, unscheduled].map(|it| times(it, ASSUMED).len());
         assert_eq!(found, [0, 0, 1, 0]);
-    }
-
-    #[test]
-    fn a_process_has_only_the_keys_that_reach_it() {
-        for (kind, expected) in [
-            ("env", [true, false]),
-            ("subPath", [true, false]),
-            ("envFrom", [true, true]),
-            ("file", [true, true]),
-        ] {
-            let pod = parse(pod(kind, 100, 101));
-            let read = of(&pod, InputKind::Secret, "s", ASSUMED)[0];
-            assert_eq!(["a", "password"].map(|key| read.has_key(key)), expected, "{kind}");
-        }
     }
 }

@@ -3,10 +3,14 @@
 //! A companion is the Secret in which the operator keeps a rotation's record and the earlier generations of its
 //! target.
 
-use coffer_model::annotations::credentials::Credentials;
+use std::collections::HashMap;
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials::{Credential, Credentials, Term};
 use coffer_model::annotations::rotation::{COMPANION_TYPE, Fate, Rotation};
+use coffer_model::eso::generator::{GROUP, VERSION};
 use coffer_providers::contract::SecretMap;
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Client, Error};
@@ -15,8 +19,9 @@ use serde::Serialize;
 use super::Secret;
 use crate::input::{self, InputKind};
 use crate::kinds::EXTERNAL_SECRETS;
-use crate::text;
+use crate::{list, text};
 
+const GENERATOR_STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
 /// The most companions that are read for one Secret. In practice, fewer ExternalSecrets write to one target.
 const MAX_COMPANIONS: usize = 16;
 
@@ -36,6 +41,10 @@ impl Lifetimes {
     /// Reads the expiry that `secret` states, and each companion that it names, with one request for each.
     pub async fn read(client: &Client, secret: &Secret) -> Result<Self, Error> {
         let mut found = Self { expires: stated_expiry(&secret.metadata), ..Self::default() };
+        if !lease_states(secret).is_empty() {
+            let renewed = Renewals::read(client, &secret.key().namespace).await.expiry(secret);
+            found.expires = found.expires.into_iter().chain(renewed).min();
+        }
         let names = Credentials::all(&secret.metadata).map(|record| record.companion);
         for name in names.filter(|name| input::is_name(name)).take(MAX_COMPANIONS) {
             let key = ObjectKey::new(secret.key().namespace, name);
@@ -109,17 +118,43 @@ impl Companion {
     }
 }
 
-/// The earliest expiry of a credential that the annotations of a Secret or its companion state, in Unix seconds. For a
-/// Secret with a companion, it leaves out the credentials that can still be renewed, because the companion has their
-/// present expiry.
+/// The present expiries of leases in Unix seconds, by their GeneratorStates.
+#[derive(Default)]
+pub struct Renewals(HashMap<ObjectKey, i64>);
+
+impl Renewals {
+    /// Lists the GeneratorStates of `namespace`, or of all if that is "". A caller who may not do so learns no expiry.
+    pub async fn read(client: &Client, namespace: &str) -> Self {
+        let mut found = HashMap::new();
+        let mut add = |Object { metadata, .. }| {
+            let term = Term::of(&metadata);
+            let key =
+                ObjectKey::new(metadata.namespace.unwrap_or_default(), metadata.name.unwrap_or_default());
+            found.extend(term.map(|it| (key, it.expires.as_second())));
+        };
+        let path = format!("{}?{}", GENERATOR_STATES.path(namespace, "", ""), list::PAGED);
+        _ = list::each(client, &path, &mut add).await;
+        Self(found)
+    }
+
+    /// The earliest expiry of the leases that the operator renews for `secret` without a companion.
+    pub fn expiry(&self, secret: &Secret) -> Option<i64> {
+        lease_states(secret).iter().filter_map(|it| self.0.get(it)).min().copied()
+    }
+}
+
+/// The GeneratorStates of the leases that the operator renews for a Secret without a companion.
+fn lease_states(secret: &Secret) -> Vec<ObjectKey> {
+    let records = Credentials::all(&secret.metadata).filter(|it| it.companion.is_empty());
+    let leases = records.flat_map(|it| it.entries.into_values()).filter(Credential::is_renewed);
+    leases.map(|it| ObjectKey::new(secret.key().namespace, it.state)).collect()
+}
+
+/// The earliest expiry of a credential that the annotations of a Secret or its companion state, in Unix seconds. It
+/// leaves out the leases that are renewed, because their companion or their GeneratorState has the present expiry.
 pub(crate) fn stated_expiry(metadata: &ObjectMeta) -> Option<i64> {
-    let own = Credentials::all(metadata).flat_map(|record| {
-        let has_companion = !record.companion.is_empty();
-        let entries = record.entries.into_values().filter(move |it| {
-            !has_companion || it.lease.is_none() && it.term.is_some_and(|term| term.is_final())
-        });
-        entries.filter_map(|it| Some(it.term?.expires))
-    });
+    let entries = Credentials::all(metadata).flat_map(|record| record.entries.into_values());
+    let own = entries.filter(|it| !it.is_renewed()).filter_map(|it| Some(it.term?.expires));
     let renewed = Rotation::of(metadata).and_then(|record| record.current()?.expires);
     own.chain(renewed).min().map(Timestamp::as_second)
 }

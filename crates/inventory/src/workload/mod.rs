@@ -1,11 +1,13 @@
 //! What a rollout needs to know about a Deployment, StatefulSet, DaemonSet or Argo Rollout. Pure.
 
+pub mod listing;
 mod manifest;
 pub mod partition;
 pub mod refusal;
 pub mod reloader;
 pub mod replicas;
 pub mod schedule;
+pub mod service;
 pub mod unverified;
 
 use std::collections::{BTreeMap, BTreeSet};

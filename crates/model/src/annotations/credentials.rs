@@ -23,6 +23,8 @@ pub const STORE_SCHEDULE: &str = "store-schedule";
 pub const NOTE: &str = "coffer.dev/credential";
 /// The annotation of a GeneratorState that lists the [`Leftover`]s on its server.
 pub const LEFTOVERS: &str = "coffer.dev/leftovers";
+/// The annotation of a GeneratorState with the [`Term`] of its lease, which the operator renews.
+pub const TERM: &str = "coffer.dev/term";
 /// The finalizer that keeps a GeneratorState until its credential has ended.
 pub const STATE_FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
 
@@ -111,7 +113,7 @@ pub fn annotation(name: &str) -> String {
 /// The credentials that one ExternalSecret has put into a Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Credentials {
-    /// The name of the companion Secret, or "". Renewals are recorded only there.
+    /// The name of the companion Secret, or "".
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub companion: String,
     /// The credentials by the index of their generator entry, or under [`STORES`].
@@ -137,7 +139,7 @@ pub struct Credential {
     /// The name of the credential's GeneratorState, or "" if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub state: String,
-    /// The credential's lease, if its GeneratorState was not created. It contains no secret.
+    /// The credential's lease, if an earlier release has created no GeneratorState for it. It contains no secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Json>,
     /// If `lease` is set, the UID of the ExternalSecret that it was issued for. No other one may revoke it.
@@ -198,6 +200,11 @@ impl Credentials {
 }
 
 impl Credential {
+    /// Whether the credential is a lease that the operator renews, so that only its GeneratorState has its expiry.
+    pub fn is_renewed(&self) -> bool {
+        self.lease.is_some() || self.term.is_some_and(|term| !term.is_final())
+    }
+
     /// Creates a credential that was issued at `since`, and has no GeneratorState.
     pub fn new(since: Timestamp, term: Option<Term>) -> Self {
         Self {
@@ -213,6 +220,11 @@ impl Credential {
 }
 
 impl Term {
+    /// The term that a GeneratorState records, if its credential is a lease.
+    pub fn of(state: &ObjectMeta) -> Option<Self> {
+        serde_json::from_str(state.annotations.as_ref()?.get(TERM)?).ok()
+    }
+
     /// Creates a term. Its times are rounded down to whole seconds, as an annotation stores them.
     pub fn new(expires: Timestamp, limit: Option<Timestamp>, renewed: Option<Timestamp>) -> Self {
         Self {

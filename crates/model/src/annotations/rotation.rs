@@ -34,6 +34,8 @@ pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
 /// On an ExternalSecret, a Secret, a ConfigMap or a workload, with the value "true": declares that its programs reload
 /// mounted files, so that pods which only mount a Secret need no restart.
 pub(crate) const FILES_REREAD: &str = "coffer.dev/files-reread";
+/// On a Secret: the objects that a person says do not need its old value, separated by commas.
+pub const ACKNOWLEDGED_HOLDERS: &str = "coffer.dev/acknowledged-holders";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 /// An item that begins with `?` names a holder or a credential that the request could not cover. The operator ignores it.
 /// An item `generation/NUMBER` names leaked values that Coffer cannot revoke.

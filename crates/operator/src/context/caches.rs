@@ -15,6 +15,7 @@ use coffer_resolver::stores::Store;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_template::Engine;
+use coffer_trace::holders::nearby;
 use parking_lot::Mutex;
 
 use crate::api::wire;
@@ -91,6 +92,8 @@ pub(crate) struct SecretMeta {
     pub(crate) lifetime: Option<Box<Lifetime>>,
     /// Whether it records credentials that expire or get revoked.
     pub(crate) has_credentials: bool,
+    /// The Secret of which it declares itself a mirror.
+    pub(crate) mirror_source: Option<Box<ObjectKey>>,
 }
 
 impl Lookup for Caches {
@@ -156,12 +159,14 @@ pub(crate) fn keep_store(object: Object) -> Option<Kept<Store>> {
 
 pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
     let owners = object.metadata.owner_references.take().unwrap_or_default();
+    let mirror_source = nearby::mirror_source(&mut object.metadata).map(Box::new);
     let meta = SecretMeta {
         uid: object.metadata.uid.take().unwrap_or_default(),
         managed: object.label(MANAGED_LABEL) == "true",
         created_by: object.label(OWNER_LABEL).to_owned(),
         lifetime: Lifetime::of(&object.metadata).map(Box::new),
         has_credentials: Credentials::all(&object.metadata).any(|record| record.has_deadline()),
+        mirror_source,
         controller: owners
             .into_iter()
             .find(|owner| owner.controller == Some(true))

@@ -8,6 +8,7 @@ pub(crate) mod probes;
 pub(crate) mod processes;
 pub(crate) mod reliant;
 pub(crate) mod schedule;
+pub(crate) mod server_clock;
 pub(crate) mod shared;
 pub(crate) mod shutdown;
 pub(crate) mod signer;

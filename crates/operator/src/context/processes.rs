@@ -1,75 +1,89 @@
-//! The running processes that have read a Secret, and when: the containers of pods, and the commands of `coffer run`.
-//!
-//! A process is taken to read its variables and files once, when it starts. So each holds the values of one moment, and
-//! the number of values that are held is bounded by the number of processes.
+//! The running processes of a namespace: the containers of pods, and the commands of `coffer run`. All its replaced
+//! values share one list of them, and [`reads`] says which value each process has.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::reads::{self, Assumptions, Read};
-use coffer_inventory::consumers::settings::KUBELET_SYNC_PERIOD;
 use coffer_inventory::input::InputKind;
-use coffer_inventory::kinds::RUNNING;
-use coffer_inventory::pod::uses::UseKind;
-use coffer_runtime::api::ObjectKey;
+use coffer_inventory::kinds::{PROGRAMS, RUNNING};
+use coffer_inventory::shared::Freshness;
+use coffer_runtime::api::{LEASES, ObjectKey};
+use coffer_types::time::Timestamp;
 
 use super::view::View;
 
-/// One read of a Secret by a process that still runs.
-pub(crate) struct Process {
-    /// Its pod or its Lease, as in "pod web".
-    pub(crate) pod: String,
-    /// The Unix times between which the Secret had the values that it has read.
-    pub(crate) read: RangeInclusive<i64>,
-    /// Whether it has read a file that the kubelet keeps up to date.
-    pub(crate) is_from_file: bool,
-}
+/// The shortest and the longest pause between two checks of the processes that hold a value.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
 
-impl Process {
-    /// Whether it may have a value that the Secret had during these Unix `times`.
-    pub(crate) fn may_have_read(&self, times: RangeInclusive<i64>) -> bool {
-        self.read.start() <= times.end() && times.start() <= self.read.end()
-    }
+/// The pause between two checks of the holders of a value that was `lost` at this Unix time: a tenth of its age.
+pub(crate) fn pause(lost: i64, now: Timestamp) -> Duration {
+    (Duration::from_secs(now.as_second().abs_diff(lost)) / 10).clamp(PAUSES.0, PAUSES.1)
 }
 
 /// The pods or the Leases of a namespace cannot be listed, so any value may be held.
 pub(crate) struct Unlisted;
 
-/// Lists each namespace once, however many of its Secrets are asked about.
-#[derive(Default)]
-pub(crate) struct Processes(BTreeMap<String, Inventory>);
+/// The running processes of one namespace.
+pub(crate) struct Running {
+    inventory: Arc<Inventory>,
+    assumed: Assumptions,
+}
 
-impl Processes {
-    /// The running processes that have read `secret`, which need not exist any more.
-    pub(crate) async fn of(&mut self, view: &View, secret: &ObjectKey) -> Result<Vec<Process>, Unlisted> {
-        let namespace = &secret.namespace;
-        if !self.0.contains_key(namespace) {
-            let inventory =
-                Box::pin(Inventory::read(view.api.client(), &*view.clock, namespace, RUNNING)).await;
-            self.0.insert(namespace.clone(), inventory);
-        }
+impl Running {
+    /// Takes every program to read its mounted files again.
+    pub(crate) fn rereading_files(self, rereads_files: bool) -> Self {
+        Self { assumed: Assumptions { rereads_files, ..self.assumed }, ..self }
+    }
 
-        let inventory = &self.0[namespace];
-        if let Some(cause) = RUNNING.iter().find_map(|it| inventory.failure(it)) {
+    /// The reads of the Secret or ConfigMap `object`, which need not exist any more.
+    pub(crate) fn reads(&self, kind: InputKind, object: &ObjectKey) -> Vec<Read<'_>> {
+        let pods = self.inventory.users_of(kind, object).into_iter();
+        pods.flat_map(|pod| reads::of(pod, kind, &object.name, self.assumed)).collect()
+    }
+}
+
+/// What is listed for the processes of a namespace.
+#[derive(Clone, Copy)]
+pub(crate) enum Listed {
+    /// Only the pods and the Leases.
+    Pods,
+    /// Their workloads too, whose annotations can say that a pod holds nothing. A failure to list those is ignored.
+    Workloads,
+}
+
+impl View {
+    /// The processes of `namespace` that can have a value which was `lost` by this Unix time, or with `None` any.
+    pub(crate) async fn running(
+        &self,
+        namespace: &str,
+        lost: Option<i64>,
+        listed: Listed,
+    ) -> Result<Running, Unlisted> {
+        let (readings, kinds) = match listed {
+            Listed::Pods => (&self.processes, RUNNING.to_vec()),
+            Listed::Workloads => (&self.workloads, [&PROGRAMS[..], &[LEASES]].concat()),
+        };
+        let read = async {
+            let empty = Inventory::with_all_uses();
+            let inventory = empty.fill(self.api.client(), &*self.clock, namespace, &kinds).await;
+            let Some(cause) = RUNNING.iter().find_map(|it| inventory.failure(it)) else {
+                return Ok(inventory);
+            };
             tracing::warn!(namespace, cause, "cannot list the processes that may hold a replaced value");
-            return Err(Unlisted);
-        }
-        let assumed = Assumptions {
-            kubelet_sync_period: KUBELET_SYNC_PERIOD,
-            rereads_files: false,
-            now: inventory.now.as_second(),
+            Err(Unlisted)
         };
-        let pods = inventory.users(secret).into_iter();
-        let reads = pods.flat_map(|pod| reads::of(pod, InputKind::Secret, &secret.name, assumed));
-        let process = |read: Read<'_>| {
-            let kind = if read.pod.is_process() { "the command of Lease" } else { "pod" };
-            Process {
-                pod: format!("{kind} {}", read.pod.name),
-                read: read.times(),
-                is_from_file: read.usage.kind == UseKind::File,
-            }
-        };
-        Ok(reads.map(process).collect())
+
+        let kubelet_sync_period = self.settings.kubelet_sync_period;
+        let now = self.clock.now();
+        let lost = lost.unwrap_or(i64::MAX);
+        // A container can still start with the value until the kubelets have updated their volumes.
+        let updated = lost.saturating_add(reads::volume_lag(kubelet_sync_period));
+        let after = if updated < now.as_second() { updated } else { lost };
+        let freshness = Freshness { after, max_age: pause(lost, now) / 2 };
+        let inventory = readings.get_recent(&*self.clock, namespace, freshness, Box::pin(read)).await?;
+        let assumed = Assumptions { kubelet_sync_period, rereads_files: false, now: now.as_second() };
+        Ok(Running { inventory, assumed })
     }
 }

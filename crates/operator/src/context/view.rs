@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::shared::Readings;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{Ambient, GeneratorKind};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_resolver::{Lookup as _, Resolver};
 use coffer_runtime::api::Api;
+use coffer_trace::holders::nearby::Unlisted;
 use coffer_types::time::Clock;
 
 use super::caches::Caches;
@@ -17,6 +20,7 @@ use super::reliant::ReliantObjects;
 use crate::api::kinds::Kinds;
 use crate::crd::unknown_fields::UnknownFields;
 use crate::credential::holders::Rotations;
+use crate::credential::observe::copies::Found;
 
 /// Access to the cluster, the stores and the settings, without the means to queue work.
 pub(crate) struct View {
@@ -29,6 +33,12 @@ pub(crate) struct View {
     pub(crate) reliant_objects: ReliantObjects,
     pub(crate) unknown_fields: UnknownFields,
     pub(crate) name_warnings: NameWarnings,
+    /// The latest list of the processes of each namespace.
+    pub(crate) processes: Readings<Inventory>,
+    /// The latest list of the processes of each namespace together with their workloads.
+    pub(crate) workloads: Readings<Inventory>,
+    /// For each namespace, the objects that have the credential of each of its GeneratorStates.
+    pub(crate) copy_searches: Readings<Result<Found, Unlisted>>,
 }
 
 /// The settings that the controllers read. [`crate::OperatorConfig`] describes them.
@@ -50,6 +60,7 @@ pub(crate) struct Settings {
     pub(crate) ambient: Option<Ambient>,
     pub(crate) generators: Vec<GeneratorKind>,
     pub(crate) rotations: Option<Rotations>,
+    pub(crate) kubelet_sync_period: Duration,
     pub(crate) login_check_interval: Duration,
     pub(crate) login_check_hosts: Vec<String>,
     pub(crate) own_namespace: String,

@@ -137,10 +137,11 @@ impl Controller {
             return stored.edit(&[Edit::Note(note)]).await.map(|()| Outcome::Done);
         }
 
+        // The renewal comes first, so that a lease does not depend on the search for its holders.
+        let Renewal::Wait(until_renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };
         let Pass::Wait(until_search) = Box::pin(held::step(stored)).await? else { return Ok(Outcome::Done) };
 
-        // Renew the lease, save what a revocation will need, and look for leftovers. Requeue for whatever is due first.
-        let Renewal::Wait(until_renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };
+        // Save what a revocation will need, and look for leftovers. Requeue for whatever is due first.
         let saved = upkeep::save(stored).await?;
         let until_leftover_check = self.surveys.run(stored, saved.as_ref()).await?;
         let until_next_save = upkeep::next(stored, &note, saved.is_some());

@@ -96,6 +96,7 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
             }
             abandon(stored, &why).await
         }
+        Some(Action::Expire(_)) => stored.set_finalizer(false).await,
         // The plan has edits for the GeneratorState. The watch event of this write continues the work.
         Some(action) => stored.edit(action.edits()).await.map(|()| Outcome::Done),
         None => Ok(Outcome::Done),
@@ -139,13 +140,11 @@ impl Ending<'_> {
         surveys: &Surveys,
     ) -> Result<Outcome, ApiError> {
         let stored = self.stored;
-        stored.shared.metrics.rotations.set_held(stored.key, hold.is_of_processes());
-        let (reason, message) = match hold.is_of_processes() {
-            true => (
-                HELD,
-                format!("{}. To keep it valid, remove the finalizer.", hold.with_remedies(&stored.key.name)),
-            ),
-            false => (
+        let warning = hold.warning((&stored.key.name, &stored.record), stored.shared.clock.now());
+        stored.shared.metrics.rotations.set_held(stored.key, warning.is_some());
+        let (reason, message) = match warning {
+            Some(warning) => (HELD, format!("{warning}. To keep it valid, remove the finalizer.")),
+            None => (
                 "InUse",
                 format!(
                     "{hold}. To revoke it anyway, set spec.garbageCollectionDeadline to a past time. \

@@ -1,25 +1,25 @@
-//! Drives the plan for a replaced credential that only running processes keep valid, until the last of them has ended.
-//!
-//! A container, or a command of `coffer run`, holds the token that the Secret had when it started. An image pull
-//! credential holds nothing, and neither does a mounted file under `coffer.dev/files-reread`.
+//! Drives the plan for a replaced credential that only running processes and copies keep valid, until the last of them
+//! is gone.
 
 use std::time::Duration;
 
-use coffer_model::annotations::credentials::HELD;
+use coffer_inventory::consumers::reads::volume_lag;
+use coffer_model::annotations::credentials::{self, HELD};
 use coffer_model::eso;
 use coffer_model::eso::generator::StateStatus;
 use coffer_runtime::api::ApiError;
 
+use super::ledger::record::Replacement;
 use super::ledger::stored::StoredState;
 use super::ledger::{self, Edit, Ledger};
 use super::observe::deleted;
-use super::plan::{self, Action, Observed, Occasion};
+use super::plan::{self, Action, Hold, Observed, Occasion};
 use super::report;
 use crate::api::conditions::set_condition;
+use crate::context::processes;
 
-/// The pause between two searches is a tenth of the time since the replacement, within these limits.
-const MIN_PAUSE: Duration = Duration::from_secs(5);
-const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// The seconds after a replacement by which a working mirror has followed it.
+const MIRROR_DELAY: i64 = 30;
 
 /// What a pass has done.
 pub(super) enum Pass {
@@ -29,34 +29,87 @@ pub(super) enum Pass {
     Wait(Option<Duration>),
 }
 
-/// Orders the revocation if no process holds the credential any more, and otherwise reports one that does.
+/// Ends the credential if nothing holds it any more, and otherwise reports a holder.
 pub(super) async fn step(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
     let StoredState { shared, key, record, .. } = stored;
-    let awaited = record.replacement.filter(|it| it.awaits_processes && record.deadline.is_none());
-    let Some(replacement) = awaited else { return Ok(Pass::Wait(None)) };
-
-    let credentials = [(key.name.clone(), deleted::of_processes(stored).await?)].into();
-    let observed = Observed { occasion: Occasion::Withdrawal, credentials };
     let now = shared.clock.now();
+    let replacement = match record.replacement.filter(|it| !it.runs_out && record.deadline.is_none()) {
+        None => return Ok(Pass::Wait(None)),
+        Some(replacement) if !replacement.awaits_processes => {
+            return record_late_mirrors(stored, replacement).await;
+        }
+        Some(replacement) => replacement,
+    };
+
+    // A lease has no interval in reserve, and a container that is starting may still read it from a file.
+    let lag = volume_lag(shared.settings.kubelet_sync_period);
+    if record.ends_by_expiry()
+        && let Ok(wait @ 1..) = u64::try_from(replacement.since + lag + 1 - now.as_second())
+    {
+        return Ok(Pass::Wait(Some(Duration::from_secs(wait))));
+    }
+
+    let again = Pass::Wait(Some(processes::pause(replacement.since, now)));
+    let seen = match deleted::of_processes(stored).await {
+        // The back-off after an error could outlast the lease.
+        Err(error) if record.ends_by_expiry() => {
+            tracing::warn!(state = %key, %error, "cannot search for the holders of a lease");
+            return Ok(again);
+        }
+        seen => seen?,
+    };
+    let credentials = [(key.name.clone(), seen)].into();
+    let observed = Observed { occasion: Occasion::Withdrawal, credentials };
     let action =
         plan::plan(&Ledger::of(ledger::records([stored.object])), &observed, now).actions.remove(&key.name);
 
-    match action {
-        Some(Action::Order(edits)) => return stored.edit(&edits).await.map(|()| Pass::Written),
-        Some(Action::Keep(hold, _)) if hold.is_of_processes() => {
+    let mut edits = action.as_ref().map(|it| it.edits().to_vec()).unwrap_or_default();
+    let status: StateStatus = eso::decode_partly(&stored.object.status);
+    let mut news = None;
+    match &action {
+        Some(Action::Keep(hold, _)) if let Some(message) = hold.warning((&key.name, record), now) => {
             shared.metrics.rotations.set_held(key, true);
-            let message = hold.with_remedies(&key.name);
-            let status: StateStatus = eso::decode_partly(&stored.object.status);
             let conditions = set_condition(&status.conditions, "Ready", (false, HELD, &message), now);
             if conditions != status.conditions {
-                stored.edit(&[Edit::Conditions(conditions)]).await?;
-                report::events::held(stored, &message);
-                return Ok(Pass::Written);
+                edits.push(Edit::Conditions(conditions));
+                news = Some(message);
             }
+        }
+        Some(Action::Keep(Hold::Stale(_), _)) => {}
+        // The record of a lease outlasts its warning: a failed renewal can succeed later, and it stays until its expiry.
+        Some(Action::Keep(..) | Action::Expire(_)) if record.ends_by_expiry() => {
+            shared.metrics.rotations.set_held(key, false);
+            edits.extend(credentials::hold(stored.object).map(|_| Edit::Conditions(Vec::new())));
         }
         _ => {}
     }
+    if edits.is_empty() {
+        return Ok(again);
+    }
+    stored.edit(&edits).await?;
+    news.inspect(|message| report::events::held(stored, message));
+    Ok(Pass::Written)
+}
 
-    let waited = Duration::from_secs(now.as_second().abs_diff(replacement.since));
-    Ok(Pass::Wait(Some((waited / 10).clamp(MIN_PAUSE, MAX_PAUSE))))
+/// Records when the mirrors of the target have lost the credential. After their next write, nothing would show that,
+/// and all of their pods that have started in between would seem to hold it.
+async fn record_late_mirrors(stored: &StoredState<'_>, replacement: Replacement) -> Result<Pass, ApiError> {
+    let StoredState { shared, record, .. } = stored;
+    let target = stored.destination.as_ref().and_then(|it| it.secret());
+    let mirrors = shared.caches.secrets.select("", |_, it| {
+        it.mirror_source.as_ref().filter(|source| Some(source.name.as_str()) == target).map(drop)
+    });
+    if mirrors.is_empty() {
+        return Ok(Pass::Wait(None));
+    }
+    if let Ok(wait @ 1..) = u64::try_from(replacement.since + MIRROR_DELAY - shared.clock.now().as_second()) {
+        return Ok(Pass::Wait(Some(Duration::from_secs(wait))));
+    }
+    // After a failure, the search before the revocation finds the mirrors.
+    match deleted::search_of(stored).mirrors().await {
+        Ok(copies) if copies != record.copy_names => {
+            stored.edit(&[Edit::Copies(copies)]).await.map(|()| Pass::Written)
+        }
+        _ => Ok(Pass::Wait(None)),
+    }
 }

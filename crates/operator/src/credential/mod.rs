@@ -4,7 +4,7 @@
 //!
 //! | Part | Job |
 //! |---|---|
-//! | `holders` | The interface through which pods are restarted and searched. |
+//! | `holders` | The settings of the search for holders, which `coffer_trace::holders` does. |
 //! | `ledger` | Reads and writes the records. |
 //! | `plan` | Decides what is kept or revoked, and how far a rotation has come. It is pure. |
 //! | `observe` | Gathers the facts about destinations, holders and servers. |

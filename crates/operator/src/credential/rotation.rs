@@ -54,15 +54,21 @@ pub(crate) struct Rotator<'a> {
     /// Whether the last step could not write the companion. A search that began before the next successful write would
     /// have its findings denied, and would be ended and started again in a loop.
     pub(crate) was_blocked: bool,
+    /// Whether this process has not seen the target's credentials before. A lease that has lost its GeneratorState
+    /// since then has ended, and gets no new one.
+    pub(crate) is_first_look: bool,
 }
 
 impl Rotator<'_> {
-    /// The step of an owner that does not rotate. It stops any search, and only reads the terms of the target's leases.
+    /// The step of an owner that does not rotate. It stops any search, and reads the terms of the target's leases.
     pub(crate) async fn without_rotation(&self, target: Option<Secret>) -> Result<Step, ApiError> {
         let key = &self.owner.object.key;
         self.searches.end(key);
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &key.name)).unwrap_or_default();
-        let renewed = credentials.entries.values().filter(|it| it.term.is_some_and(|term| !term.is_final()));
+        if self.is_first_look {
+            Box::pin(self.owner.adopt_leases(&credentials)).await?;
+        }
+        let renewed = credentials.entries.values().filter(|it| it.is_renewed());
         let records = ledger::read_records(self.owner, renewed.map(|it| it.state.clone()).collect()).await?;
         Ok(Step { terms: ledger::terms(&records), credentials, ..Step::default() })
     }

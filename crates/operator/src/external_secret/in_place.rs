@@ -11,6 +11,7 @@ use coffer_resolver::managed;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
+use coffer_trace::holders::CutOver;
 use coffer_types::SecretBytes;
 
 use super::check::{MAX_OUTAGE_PAUSE, MAX_PAUSE, undelivered};
@@ -21,7 +22,6 @@ use super::target::Wanted;
 use crate::credential::act::in_place::{self, PasswordChange, Resumed};
 use crate::credential::act::issue::Delivery;
 use crate::credential::act::searches::UNCOVERED;
-use crate::credential::holders::CutOver;
 use crate::credential::ledger::saved::keys_containing;
 use crate::credential::observe::hand_made::replaced_login;
 use crate::credential::observe::login::Probe;
@@ -110,9 +110,13 @@ impl Controller {
             return Err(failed(Ending::WriteFailed, why));
         }
 
+        // The template's acknowledgement reaches the target only with the new password.
+        let acknowledged = wanted.annotation(rotation::ACKNOWLEDGED_HOLDERS).unwrap_or_default().split(',');
+        let mut acknowledged_keys = acknowledged.filter_map(|it| it.trim().strip_prefix("Key/"));
+        let may_be_hidden = !is_issued && !acknowledged_keys.any(|key| keys.iter().any(|it| it == key));
         if let Some(password) =
             present.as_ref().and_then(|it| it.get("password")).filter(|_| is_held && !is_emergency)
-            && let Some(why) = self.obstacle_to_cut_over(object, (keys, password)).await
+            && let Some(why) = self.obstacle_to_cut_over(object, (keys, password), may_be_hidden).await
         {
             self.pause(object, MAX_OUTAGE_PAUSE, None);
             let ending = Ending::AwaitsHolders { has_synced: writer::has_synced(object) };
@@ -134,12 +138,19 @@ impl Controller {
         &self,
         object: &ExternalSecret,
         (keys, password): (Vec<String>, &SecretBytes),
+        may_be_hidden: bool,
     ) -> Option<String> {
         let Some(rotations) = self.shared.rotations_in(&object.key.namespace) else {
             return Some(UNCOVERED.to_owned());
         };
         let rereads_files = rotation::rereads_files(&object.annotations);
-        let cut_over = CutOver { secret: object.target(), keys, password: password.clone(), rereads_files };
+        let cut_over = CutOver {
+            secret: object.target(),
+            keys,
+            password: password.clone(),
+            may_be_hidden,
+            rereads_files,
+        };
         rotations.holders.obstacle_to(&cut_over).await
     }
 

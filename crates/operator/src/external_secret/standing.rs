@@ -198,6 +198,7 @@ impl Controller {
             writer: self,
             refreshes: self.refreshes(object, spec, target.as_ref()),
             was_blocked: self.with_memory(object, |memory| memory.was_blocked),
+            is_first_look: !remembers_credentials,
         };
         let step = if has_rotation {
             Box::pin(rotator.rotate(target)).await?

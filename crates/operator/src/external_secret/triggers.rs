@@ -215,7 +215,10 @@ impl Controller {
         };
         for key in writers.into_iter().chain(owner).filter(|_| is_news) {
             if let Some(object) = self.shared.caches.external_secrets.get(&key)
-                && (state.reach.is_cluster() || state.survey.has_moved || is_annotated(&object))
+                && (state.reach.is_cluster()
+                    || state.term.is_some()
+                    || state.survey.has_moved
+                    || is_annotated(&object))
             {
                 self.queue.add(key, object.lane(), Urgency::Fresh);
             }

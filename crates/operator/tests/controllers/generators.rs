@@ -1,12 +1,13 @@
 //! `generatorRef`, ClusterGenerator and GeneratorState.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
     Generated, Generator, GeneratorCapabilities, GeneratorKind, Lifetime, OpenSessions, ProviderContext,
-    ProviderError, Revoke,
+    ProviderError, Renew, Revoke,
 };
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -33,6 +34,13 @@ pub(crate) struct Ledger {
     pub(crate) delay: Duration,
     /// How long a token lasts, if it expires.
     pub(crate) lifetime: Option<Duration>,
+    /// Whether a value is long enough for a search, instead of being only its number.
+    pub(crate) has_long_values: bool,
+    pub(crate) cannot_renew: bool,
+    /// If tokens are leases, the time that an issue or a renewal grants, and their longest lifetime.
+    pub(crate) lease: Option<(Duration, Duration)>,
+    /// The monotonic times at which each lease expires, and at which it will at the latest.
+    ends: BTreeMap<u64, (Duration, Duration)>,
 }
 
 impl Tokens {
@@ -50,6 +58,12 @@ impl Tokens {
     /// Returns the numbers of the tokens that are not revoked.
     pub(crate) fn live(&self) -> Vec<u64> {
         self.0.lock().live.clone()
+    }
+
+    /// Returns the numbers of the tokens that are neither revoked nor expired leases at the monotonic time `now`.
+    pub(crate) fn valid(&self, now: Duration) -> Vec<u64> {
+        let ledger = self.0.lock();
+        ledger.live.iter().copied().filter(|id| ledger.ends.get(id).is_none_or(|it| now < it.0)).collect()
     }
 }
 
@@ -74,15 +88,45 @@ impl Generator for Token {
             context.clock().sleep(delay).await;
         }
         let user = spec["user"].as_str().map(|user| ("user".to_owned(), format!("{user}-{id}").into()));
-        let data = [("token".to_owned(), id.to_string().into())].into_iter().chain(user).collect();
+        let ledger = &mut *self.tokens.0.lock();
+        let value = if ledger.has_long_values { format!("{id:024}") } else { id.to_string() };
+        let data = [("token".to_owned(), value.into())].into_iter().chain(user).collect();
         let mut issued = Generated::with_state(data, json!(id));
-        let lifetime = spec["seconds"].as_u64().map(seconds).or(self.tokens.0.lock().lifetime);
+        let lifetime = spec["seconds"].as_u64().map(seconds).or(ledger.lifetime);
         issued.lifetime = lifetime.map(|it| Lifetime::until(context.clock().now() + it));
+        if let Some((granted, longest)) = ledger.lease {
+            let now = context.clock().monotonic();
+            ledger.ends.insert(id, (now + granted, now + longest));
+            issued.lease = issued.state.take();
+            issued.lifetime = Some(Lifetime::new(context.clock().now() + granted, None));
+        }
         Ok(issued)
     }
 
     fn capabilities(&self) -> GeneratorCapabilities<'_> {
-        GeneratorCapabilities { revoke: Some(self), ..GeneratorCapabilities::default() }
+        GeneratorCapabilities { renew: Some(self), revoke: Some(self), ..GeneratorCapabilities::default() }
+    }
+}
+
+#[async_trait]
+impl Renew for Token {
+    async fn renew(
+        &self,
+        lease: &Json,
+        _: Lifetime,
+        context: &ProviderContext,
+    ) -> Result<Option<Lifetime>, ProviderError> {
+        let ledger = &mut *self.tokens.0.lock();
+        if ledger.cannot_renew {
+            return Err(ProviderError::retryable("unavailable"));
+        }
+        let now = context.clock().monotonic();
+        let wall = |time: Duration| context.clock().now() + time.saturating_sub(now);
+        let (end, limit) = ledger.ends.get_mut(&lease.as_u64().unwrap()).unwrap();
+        Ok((now < *end).then(|| {
+            *end = (now + ledger.lease.unwrap().0).min(*limit);
+            Lifetime::new(wall(*end), Some(wall(*limit)))
+        }))
     }
 }
 

@@ -17,6 +17,8 @@ const HOUR: u64 = 3600;
 pub(crate) enum Usage {
     Variable,
     File,
+    SubPath,
+    Projected,
     PullCredential,
 }
 
@@ -25,9 +27,19 @@ pub(crate) fn start_pod(world: &World, (namespace, name): (&str, &str), secret: 
     let mut spec = json!({"nodeName": "node", "containers": [{"name": "app"}]});
     match usage {
         Usage::Variable => spec["containers"][0]["envFrom"] = json!([{"secretRef": {"name": secret}}]),
-        Usage::File => {
-            spec["containers"][0]["volumeMounts"] = json!([{"name": "files", "mountPath": "/files"}]);
-            spec["volumes"] = json!([{"name": "files", "secret": {"secretName": secret}}]);
+        Usage::File | Usage::SubPath | Usage::Projected => {
+            let mut mount = json!({"name": "files", "mountPath": "/files"});
+            let mut volume = json!({"name": "files", "secret": {"secretName": secret}});
+            match usage {
+                Usage::SubPath => mount["subPath"] = "token".into(),
+                Usage::Projected => {
+                    volume =
+                        json!({"name": "files", "projected": {"sources": [{"secret": {"name": secret}}]}})
+                }
+                _ => {}
+            }
+            spec["containers"][0]["volumeMounts"] = json!([mount]);
+            spec["volumes"] = json!([volume]);
         }
         Usage::PullCredential => spec["imagePullSecrets"] = json!([{"name": secret}]),
     }

@@ -1,11 +1,12 @@
 //! Maintains the `managedFields` of a Secret's keys, labels and annotations, as kube-apiserver does for an
 //! update.
 
+use coffer_types::time::{Timestamp, rfc3339};
 use serde_json::{Value as Json, json};
 
 /// Sets the `managedFields` of `new`. `manager` owns the fields that it adds or changes, and nobody owns a
-/// removed one.
-pub(super) fn track(old: Option<&Json>, new: &mut Json, manager: &str) {
+/// removed one. A write that changes a field gets the `time`, if there is one.
+pub(super) fn track(old: Option<&Json>, new: &mut Json, manager: &str, time: Option<Timestamp>) {
     let old = old.unwrap_or(&Json::Null);
     let mut entries = old["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
 
@@ -30,6 +31,9 @@ pub(super) fn track(old: Option<&Json>, new: &mut Json, manager: &str) {
         let after = map_of(new);
         for entry in &mut entries {
             let is_writer = entry["manager"] == manager;
+            if let Some(time) = time.filter(|_| is_writer && before != after) {
+                entry["time"] = rfc3339(time).into();
+            }
             let owned =
                 path.iter().fold(&mut entry["fieldsV1"], |fields, step| &mut fields[format!("f:{step}")]);
             let is_owned = |key: &&String| {

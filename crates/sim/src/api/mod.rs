@@ -44,6 +44,12 @@ impl Server {
         self.state.lock().tracks_fields = true;
     }
 
+    /// Gives Secrets `managedFields` with times from now on, and responses the header `Date`.
+    pub fn track_times(&self) {
+        self.track_fields();
+        self.state.lock().tracks_times = true;
+    }
+
     /// Holds back all watch events, or releases them.
     pub fn delay_watches(&self, delayed: bool) {
         let mut state = self.state.lock();
@@ -195,7 +201,7 @@ impl Server {
         let mut state = self.state.lock();
         let old = state.objects.get(&location).cloned();
         if state.tracks_fields && plural == "secrets" {
-            fields::track(old.as_ref(), &mut object, "kubectl");
+            fields::track(old.as_ref(), &mut object, "kubectl", state.shown_time());
         }
         state.store(location, old.as_ref(), object, false);
     }
@@ -265,12 +271,16 @@ impl Server {
         } else if state.absent.contains(plural) {
             Some(failure(404, "the server could not find the requested resource"))
         } else {
-            let response = if request.method == Method::GET {
+            let mut response = if request.method == Method::GET {
                 state.read(&request)
             } else {
                 state.write(&request, body)
             };
             request.response_bytes = response.body().size_hint().exact().unwrap_or(0) as usize;
+            if let Some(time) = state.shown_time() {
+                let date = time.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+                response.headers_mut().insert(http::header::DATE, date.parse().expect("a date is a header"));
+            }
             Some(response)
         };
         state.requests.push(request);

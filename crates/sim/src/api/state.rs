@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use coffer_types::time::{Clock as _, rfc3339};
+use coffer_types::time::{Clock as _, Timestamp, rfc3339};
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 
@@ -43,6 +43,8 @@ pub(super) struct State {
     pub(super) page_length: Option<usize>,
     /// Whether Secrets get `managedFields`.
     pub(super) tracks_fields: bool,
+    /// Whether `managedFields` have times, and responses the header `Date`.
+    pub(super) tracks_times: bool,
     /// The watch events that are held back, each with its channel. It is `None` while watches are not delayed.
     pub(super) delayed: Option<Vec<(mpsc::UnboundedSender<Bytes>, Bytes)>>,
     /// Whether changes currently produce no watch event.
@@ -58,6 +60,11 @@ pub(super) struct Watch {
 }
 
 impl State {
+    /// The present time, if the server shows it.
+    pub(super) fn shown_time(&self) -> Option<Timestamp> {
+        self.tracks_times.then(|| self.clock.now())
+    }
+
     /// Returns the fault that [`super::Server::fail`] has set for a request. A request that gets one is recorded.
     pub(super) fn planted_fault(&mut self, request: &Request) -> Fault {
         let Some((_, fault)) = self.faults.iter().find(|(text, _)| request.to_string().contains(text)) else {

@@ -19,7 +19,7 @@ impl State {
             && location.plural == "secrets"
             && let Some(manager) = request.parameter("fieldManager")
         {
-            fields::track(self.objects.get(location), &mut body, &manager);
+            fields::track(self.objects.get(location), &mut body, &manager, self.shown_time());
         }
 
         match request.method {

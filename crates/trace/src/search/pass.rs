@@ -14,7 +14,7 @@ use kube::{Client, Error};
 use super::copies::follow::{Followed, Follower};
 use super::copies::isolation::{self, HiddenCopies};
 use super::copies::readers::Readers;
-use super::copies::scan::Scan;
+use super::copies::scan::{Objects, Scan};
 use super::copies::values::Needles;
 use super::holders::literals::OldValues;
 use super::holders::{self, Match, Matches};
@@ -110,7 +110,7 @@ impl<'a> Pass<'a> {
             Mode::Revoke => Readers::new(self.inventory(&self.cases[0])),
             Mode::Report { .. } | Mode::Wait => Readers::default(),
         };
-        self.scan = Scan::read(client, scope, options, &self.needles, readers).await;
+        self.scan = Scan::read(client, (scope, Objects::Active), options, &self.needles, readers).await;
     }
 
     async fn follow_copies(&mut self, client: &Client, mode: Mode) {

@@ -152,13 +152,13 @@ groups:
           max by (namespace, name) (label_replace(
           coffer_credential_held{job="coffer-metrics"},
           "namespace", "$1", "exported_namespace", "(.+)")) > 0
-        for: 15m
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The replaced credential of GeneratorState {{ $labels.namespace }}/{{ $labels.name }} stays valid, because a running process may hold it. Run coffer check.
+          summary: The replaced credential of GeneratorState {{ $labels.namespace }}/{{ $labels.name }} stays valid, because a running process or a copy may hold it. Run coffer check.
           description: |-
-            Run `coffer check -n {{ $labels.namespace }}`, which names the pod.
-            Restart that pod. To have Coffer restart it, turn rotations on for the namespace, and annotate the ExternalSecret with `coffer.dev/retire: when-unused`.
+            Run `coffer check -n {{ $labels.namespace }}`, which names the holder, and the end of a lease.
+            Update the copy, or restart the pod. To have Coffer restart it, turn rotations on for the namespace, and annotate the ExternalSecret with `coffer.dev/retire: when-unused`.
             To revoke the credential anyway, set `spec.garbageCollectionDeadline` of the GeneratorState to a past time.
             For the rule, see docs/reference/rotations.md#tokens-without-a-rotation.
       - alert: CofferLeftoverOverdue

@@ -156,6 +156,8 @@ subjects:
 - {apiGroups: [""], resources: [serviceaccounts], verbs: [get]}
 - {apiGroups: [""], resources: [events], verbs: [create, patch]}
 - {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list]}
+- {apiGroups: [batch], resources: [cronjobs, jobs], verbs: [list]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
 {{- if $wide }}
 - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_holders::Tracer;
 use coffer_operator::holders::Rotations;
 use coffer_resolver::TrustedNamespaces;
+use coffer_trace::holders::HolderSearch;
 use coffer_types::time::Clock;
 use kube::Client;
 
@@ -20,22 +20,22 @@ pub(super) fn rotations(
     restarts: &RestartFlags,
     trusted: &TrustedNamespaces,
 ) -> Option<Rotations> {
-    let mut tracer = Tracer::new(client.clone(), clock.clone());
-    tracer.request.evict = restarts.restart_evict;
-    tracer.request.max_parallel = restarts.restart_max_parallel;
-    tracer.request.probation = restarts.restart_probation;
+    let mut search = HolderSearch::new(client.clone(), clock.clone());
+    search.request.evict = restarts.restart_evict;
+    search.request.max_parallel = restarts.restart_max_parallel;
+    search.request.probation = restarts.restart_probation;
 
-    tracer.trusted_namespaces = trusted.clone();
-    tracer.kubelet_sync_period = flags.rotation_kubelet_sync_period;
-    tracer.acknowledged.clone_from(&flags.rotation_acknowledged_holders);
+    search.trusted_namespaces = trusted.clone();
+    search.kubelet_sync_period = flags.rotation_kubelet_sync_period;
+    search.acknowledged.clone_from(&flags.rotation_acknowledged_holders);
     if let Some(table) = &flags.rotation_reference_table {
-        tracer.reference_table = table.clone();
+        search.reference_table = table.clone();
     }
     if flags.rotation_limit_search && flags.rotation_namespaces.iter().all(|it| it != "*") {
-        tracer.searched_namespaces.clone_from(&flags.rotation_namespaces);
+        search.searched_namespaces.clone_from(&flags.rotation_namespaces);
     }
 
-    let mut rotations = Rotations::new(Arc::new(tracer));
+    let mut rotations = Rotations::new(Arc::new(search));
     rotations.namespaces.clone_from(&flags.rotation_namespaces);
     rotations.namespace_selector.clone_from(&flags.rotation_namespace_selector);
     rotations.settling_time = flags.rotation_settling_time;
@@ -45,7 +45,7 @@ pub(super) fn rotations(
 /// Builds the demo's settings of rotations. Its node reports what it has delivered, so a short pause between the two
 /// searches for holders is enough.
 pub(crate) fn of_demo(client: Client, clock: Arc<dyn Clock>) -> Rotations {
-    let mut rotations = Rotations::new(Arc::new(Tracer::new(client, clock)));
+    let mut rotations = Rotations::new(Arc::new(HolderSearch::new(client, clock)));
     rotations.settling_time = Duration::from_secs(1);
     rotations
 }

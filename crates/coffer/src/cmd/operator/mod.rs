@@ -161,6 +161,7 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> OperatorConfig
     config.optional_copies = flags.optional_copies;
     config.generator_state = flags.enable_generator_state;
     config.generator_gc_grace_period = flags.generator_gc_grace_period;
+    config.kubelet_sync_period = flags.rotations.rotation_kubelet_sync_period;
     config.login_check_interval = flags.rotations.login_check_interval;
     config.template_left_delimiter.clone_from(&flags.template_left_delimiter);
     config.template_right_delimiter.clone_from(&flags.template_right_delimiter);
@@ -197,6 +198,7 @@ pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), F
     config.synced = parts.synced;
     config.rotations = match &parts.retire {
         Some(flags) => {
+            config.kubelet_sync_period = flags.rotation_kubelet_sync_period;
             config.login_check_interval = flags.login_check_interval;
             let restarts = default_restarts().map_err(Failure::problem)?;
             holders::rotations(&parts.admin, &config.clock, flags, &restarts, &config.trusted_namespaces)

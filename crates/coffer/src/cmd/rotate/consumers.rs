@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use coffer_holders::{Obstacle, Tracer};
 use coffer_model::annotations::login::REJECTED;
 use coffer_model::annotations::rotation::ConsumerWarning;
 use coffer_model::secret::Secret;
-use coffer_operator::holders::CutOver;
+use coffer_operator::holders::cut_over_of_generated;
 use coffer_operator::presence;
 use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::clock::SystemClock;
+use coffer_trace::holders::{HolderSearch, Obstacle};
 use coffer_types::terminal::printable;
 use serde::Serialize;
 
@@ -40,7 +40,12 @@ impl Consumers {
     /// result incomplete, because the rotation itself does not depend on it.
     pub(super) async fn find(subject: &Subject, target: &Secret) -> Self {
         let object = &subject.object;
-        let consumers = match coffer_holders::workloads(&subject.server.client, &object.key.namespace).await {
+        let consumers = match coffer_inventory::workload::listing::workloads(
+            &subject.server.client,
+            &object.key.namespace,
+        )
+        .await
+        {
             Ok(workloads) => Vec::from_iter(workloads.iter().filter_map(Consumer::of)),
             Err(error) => return Self { consumers_not_checked: Some(error.message), ..Self::default() },
         };
@@ -95,16 +100,16 @@ impl Consumers {
     /// Fails if the operator would not change the password of `target` in place now, because a holder would keep it.
     pub(super) async fn require_cut_over(&self, subject: &Subject, target: &Secret) -> Result<(), Failure> {
         let object = &subject.object;
-        let Some(cut_over) = self.in_place.and_then(|index| CutOver::of_generated(object, index, target))
+        let Some(cut_over) = self.in_place.and_then(|index| cut_over_of_generated(object, index, target))
         else {
             return Ok(());
         };
 
-        let mut tracer = Tracer::new(subject.server.client.clone(), Arc::new(SystemClock::new()));
+        let mut search = HolderSearch::new(subject.server.client.clone(), Arc::new(SystemClock::new()));
         if presence::is_isolated(&subject.api, &object.key.namespace, &subject.clock).await.unwrap_or(true) {
-            tracer.trusted_namespaces = std::iter::empty().collect();
+            search.trusted_namespaces = std::iter::empty().collect();
         }
-        match tracer.obstacle(&cut_over).await {
+        match search.obstacle(&cut_over).await {
             Some(Obstacle::Holder(why)) => Err(Failure::problem(
                 "the rotation would wait, because a new password ends the present one at once",
             )
@@ -130,9 +135,12 @@ async fn servers(subject: &Subject, target: &Secret) -> Result<Vec<String>, ApiE
     let Some(host) = coffer_operator::awaited_server(&subject.object, &target.data) else {
         return Ok(Vec::new());
     };
-    let found =
-        coffer_holders::server_workloads(&subject.server.client, &subject.object.key.namespace, &host)
-            .await?;
+    let found = coffer_inventory::workload::service::server_workloads(
+        &subject.server.client,
+        &subject.object.key.namespace,
+        &host,
+    )
+    .await?;
     Ok(found.iter().filter_map(Consumer::of).map(|it| it.to_string()).collect())
 }
 

@@ -1,10 +1,9 @@
 //! The operator's copies that still have earlier values after an emergency.
 
-use coffer_holders::SearchRules;
 use coffer_model::annotations::INTERNAL_LABEL;
 use coffer_model::secret::Secret;
-use coffer_operator::rotation_requests::request::ValueRules as _;
 use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_trace::ReferenceTable;
 use coffer_types::terminal::{printable, quote};
 
 use super::subject::Subject;
@@ -37,9 +36,9 @@ async fn find(subject: &Subject) -> Result<Vec<String>, ApiError> {
     let present = subject.api.get::<Secret>(&SECRETS, &target).await?.map(|it| it.data).unwrap_or_default();
 
     let has_earlier_secret = |copy: &Secret| {
-        copy.data
-            .iter()
-            .any(|(key, value)| !SearchRules.is_public(key) && present.values().all(|it| it != value))
+        copy.data.iter().any(|(key, value)| {
+            !ReferenceTable::built_in().is_public(key) && present.values().all(|it| it != value)
+        })
     };
     let prefix = format!("{}.replaced", target.name);
     let names = copies.into_iter().filter(has_earlier_secret).filter_map(|it| it.metadata.name);

@@ -19,10 +19,12 @@ use coffer_model::annotations::login::CONSUMER_WOULD_FAIL;
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation};
 use coffer_model::eso::Condition;
 use coffer_model::rotation_status::{Question, Shortfall};
+use coffer_model::secret::SecretMap;
 use coffer_operator::rotation_requests::request::{
     Companion, Follower, Outcome, Position, Progress, Remainder,
 };
 use coffer_operator::rotation_status;
+use coffer_trace::holders::forecast;
 use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 use serde::Serialize;
@@ -116,7 +118,13 @@ pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         () = subject.clock.sleep(flags.timeout), if !flags.timeout.is_zero() => None,
     };
     let result = result.unwrap_or_else(|| Err(timed_out(flags, &subject, watch.as_ref())));
+    let earlier = watch.as_ref().map(|it| it.follower.earlier_values().clone()).unwrap_or_default();
     let Some(progress) = watch.and_then(|it| it.last) else { return result.map(|_| Exit::Done) };
+
+    let mut left_behind = Ok(());
+    if matches!(result, Ok(Some(Outcome::Finished))) && !flags.status {
+        left_behind = require_none_left_behind(global, &subject, &progress, earlier).await;
+    }
 
     // Print the report, and derive the exit code from the outcome. `Left` means that rotation was turned off. A
     // rejected request has no rotation to report.
@@ -125,13 +133,40 @@ pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
             put("The last rotated credential has ended, and rotation is off.\n")?;
         }
         Ok(Some(Outcome::Rejected)) => {}
+        _ if left_behind.is_err() && global.output == Output::Table => {}
         _ => report(global, flags, &subject, &progress).await?,
     }
+    left_behind?;
     let exit = result?.map_or(Ok(Exit::Done), |outcome| advice::conclude(&subject, &progress, &outcome))?;
     if exit == Exit::Done && flags.status && !flags.wait {
         return confirm_ready(global, &subject, &progress.rotation).await;
     }
     Ok(exit)
+}
+
+/// Completes the search of an isolated rotation that leaves the `earlier` values for a person to end, with the caller's
+/// rights. That person must not be told that nobody holds them.
+async fn require_none_left_behind(
+    global: &Global,
+    subject: &Subject,
+    Progress { rotation, remainder, .. }: &Progress,
+    earlier: SecretMap,
+) -> Result<(), Failure> {
+    let leaves_valid = !remainder.not_revoked.is_empty() || rotation.left_valid().is_some();
+    if !rotation.isolated || !leaves_valid {
+        return Ok(());
+    }
+    let target = subject.object.target();
+    // After a failure, the report still says that other namespaces were not checked.
+    let found = forecast::left_behind(&subject.server.client, &target, global.trace_options(), earlier).await;
+    match found.unwrap_or_default().as_slice() {
+        [] => Ok(()),
+        names => Err(Failure::problem(format!(
+            "the rotation has finished, but the operator cannot see these copies of the earlier value: {}",
+            names.join(", ")
+        ))
+        .next("update them and restart their pods before you end that value at its server")),
+    }
 }
 
 /// The exit code for a Rotation whose last recorded status is Ready. That holds only while an operator updates it.
@@ -350,5 +385,6 @@ async fn end_dry_run(global: &Global, subject: &Subject, plan: &Plan) -> Result<
     put(&match global.output {
         Output::Table => print::plan(plan),
         format => document(plan, format)?,
-    })
+    })?;
+    if subject.is_emergency { Ok(()) } else { plan.require_no_loss() }
 }

@@ -6,7 +6,9 @@ use coffer_inventory::verdict::Verdict;
 use coffer_model::annotations::rotation::{self, Rotation};
 use coffer_operator::presence;
 use coffer_operator::rotation_requests::request::{self, Coverage};
-use coffer_trace::{Waived, gather};
+use coffer_trace::Waived;
+use coffer_trace::holders::forecast::Forecast;
+use coffer_trace::holders::{failed_lists, names, searching};
 use coffer_types::time::Clock as _;
 use serde::Serialize;
 
@@ -102,59 +104,42 @@ impl Plan {
             *untested = Untested::find(global, subject).await;
         }
 
-        let rereads_files = rotation::rereads_files(&subject.object.annotations);
-        let options = coffer_holders::searching(global.trace_options(), &self.coverage.target, rereads_files);
-        let names = std::slice::from_ref(&self.coverage.target);
-        let traces =
-            gather::report(&subject.server.client, &subject.object.key.namespace, names, &options).await;
-        for trace in traces.map_err(|error| trace::failed(&subject.server, &error))?.items {
-            self.holders.extend(coffer_holders::holders(&trace, |_| true));
-
-            let unchecked = coffer_holders::holders(&trace, |_| false);
-            let behind = coffer_holders::holders(&trace, |verdict| verdict != Verdict::Current);
-            self.coverage.add_stale_holders(behind.into_iter().filter(|it| !unchecked.contains(it)));
-
-            // A list that this user may not read says nothing about what the operator can search.
-            let unsearched =
-                coffer_holders::failed_lists(&trace).filter(|(it, _)| it.subject != Waived::ForbiddenLists);
-            self.unsearched.extend(unsearched.map(|(waiver, cause)| (waiver.name.clone(), cause.to_owned())));
-            let incomplete = trace.searched.iter().filter(|it| it.is_incomplete());
-            self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
-        }
-
+        let mut is_isolated = false;
         if subject.is_dry_run {
-            self.find_hidden_holders(global, subject, rereads_files).await?;
-        }
-        Ok(())
-    }
-
-    /// If the operator isolates the namespace, repeats the search under that isolation to find the holders that
-    /// it misses.
-    async fn find_hidden_holders(
-        &mut self,
-        global: &Global,
-        subject: &Subject,
-        rereads_files: bool,
-    ) -> Result<(), Failure> {
-        let namespace = &subject.object.key.namespace;
-        match presence::is_isolated(&subject.api, namespace, &subject.clock).await {
-            Ok(true) => {}
-            Ok(false) => return Ok(()),
-            Err(_) => {
-                self.not_checked.push("whether the namespace is isolated".to_owned());
-                return Ok(());
+            match presence::is_isolated(&subject.api, &subject.object.key.namespace, &subject.clock).await {
+                Ok(found) => is_isolated = found,
+                Err(_) => self.not_checked.push("whether the namespace is isolated".to_owned()),
             }
         }
 
-        let mut options =
-            coffer_holders::searching(global.trace_options(), &self.coverage.target, rereads_files);
-        options.isolation = Some(coffer_trace::Isolation::new(namespace));
-        let names = std::slice::from_ref(&self.coverage.target);
-        let traces = gather::report(&subject.server.client, namespace, names, &options).await;
-        let traces = traces.map_err(|error| trace::failed(&subject.server, &error))?.items;
-        let named = traces.iter().flat_map(|it| coffer_holders::holders(it, |_| true));
-        let seen = BTreeSet::from_iter(named.chain(traces.iter().flat_map(coffer_holders::hidden_holders)));
-        self.not_awaited = self.holders.iter().filter(|it| !seen.contains(*it)).cloned().collect();
+        let target = subject.object.target();
+        let rereads_files = rotation::rereads_files(&subject.object.annotations);
+        let options = searching(global.trace_options(), &target.name, rereads_files);
+        let forecast = Forecast::find(&subject.server.client, &target, options, is_isolated).await;
+        let Forecast { trace, holders, not_awaited } =
+            forecast.map_err(|error| trace::failed(&subject.server, &error))?;
+        self.holders = holders;
+        self.not_awaited = not_awaited;
+
+        let unchecked = names::holders(&trace, |_| false);
+        let behind = names::holders(&trace, |verdict| verdict != Verdict::Current);
+        self.coverage.add_stale_holders(behind.into_iter().filter(|it| !unchecked.contains(it)));
+
+        // A list that this user may not read says nothing about what the operator can search.
+        let unsearched = failed_lists(&trace).filter(|(it, _)| it.subject != Waived::ForbiddenLists);
+        self.unsearched.extend(unsearched.map(|(waiver, cause)| (waiver.name.clone(), cause.to_owned())));
+        let incomplete = trace.searched.iter().filter(|it| it.is_incomplete());
+        self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         Ok(())
+    }
+
+    /// Fails if the rotation would end a credential under a holder that the operator cannot see.
+    pub(super) fn require_no_loss(&self) -> Result<(), Failure> {
+        let ends_credential = !self.coverage.revokes.is_empty() || self.consumers.in_place.is_some();
+        if self.not_awaited.is_empty() || !ends_credential {
+            return Ok(());
+        }
+        Err(Failure::problem(format!("these would lose their credential: {}", self.not_awaited.join(", ")))
+            .next("make each a declared copy, or give it a credential of its own"))
     }
 }

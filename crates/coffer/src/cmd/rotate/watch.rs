@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coffer_holders::SearchRules;
 use coffer_operator::rotation_requests::request::{Follower, Outcome, Progress};
 use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
@@ -20,7 +19,7 @@ const REACTION_TIME: Duration = Duration::from_secs(3);
 /// Polls one rotation, and prints its progress.
 pub(super) struct Watch<'a> {
     subject: &'a Subject,
-    follower: Follower,
+    pub(super) follower: Follower,
     /// Whether the steps are printed. A status that does not wait has only its report.
     shows_steps: bool,
     display: Display,
@@ -92,7 +91,7 @@ impl<'a> Watch<'a> {
 
         let object = self.subject.current().await?;
         let companion = self.subject.companion().await?;
-        Ok(self.follower.observe(&object, companion.as_ref(), &SearchRules))
+        Ok(self.follower.observe(&object, companion.as_ref()))
     }
 
     /// Prints what is new in a rotation's `progress`, and returns the outcome once there is nothing more to wait for.

@@ -11,7 +11,8 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_setup::{Advice, Application, Findings, Proposal, ReadError, Surroundings};
-use coffer_trace::gather;
+use coffer_trace::holders::forecast::Forecast;
+use coffer_trace::holders::searching;
 use coffer_types::terminal::{self, quote};
 
 use self::flags::Setup;
@@ -33,9 +34,12 @@ pub(crate) async fn run(global: &Global, flags: &Setup) -> Result<Exit, Failure>
     let choices = flags.choices();
     choices.check(&application)?;
 
-    let proposal = Proposal::new(&application, &choices).map_err(|error| escaped(error.into()))?;
+    let mut proposal = Proposal::new(&application, &choices).map_err(|error| escaped(error.into()))?;
     let findings = Findings::of(&application, &proposal, &template_engine());
     let surroundings = read_surroundings(global, &server, &application, &proposal).await;
+    if surroundings.has_no_hidden_copy {
+        proposal.acknowledge_short_password(&application);
+    }
 
     let generator = print::document(&proposal.generator, Output::Yaml)?;
     let external_secret = print::document(&proposal.external_secret, Output::Yaml)?;
@@ -48,7 +52,7 @@ pub(crate) async fn run(global: &Global, flags: &Setup) -> Result<Exit, Failure>
     };
     say(&advice.text());
 
-    Ok(if findings.has_problem() {
+    Ok(if findings.has_problem() || advice.has_loss() {
         Exit::Problem
     } else if application.unlisted.is_some() {
         Exit::Undetermined
@@ -107,25 +111,26 @@ async fn read_surroundings(
         Ok(is_served) => found.lacks_operator = !is_served,
         Err(error) => found.not_checked.push(format!("whether an operator rotates here: {}", error.message)),
     }
-    match other_holders(global, server, application).await {
-        Ok(holders) => found.other_holders = holders,
-        Err(error) => found.not_checked.push(format!("copies of the Secret: {}", error.message)),
+
+    // An operator isolates namespaces by default.
+    found.is_isolated = found.lacks_operator
+        || presence::is_isolated(&api, namespace, &SystemClock::new()).await.unwrap_or(true);
+    let secret = ObjectKey::new(namespace, application.name());
+    let options = searching(global.trace_options(), &secret.name, false);
+    match Forecast::find(&server.client, &secret, options, found.is_isolated).await {
+        Ok(forecast) => {
+            found.has_no_hidden_copy =
+                found.is_isolated && forecast.is_complete() && forecast.not_awaited.is_empty();
+            let consumers = Vec::from_iter(application.consumers.iter().map(ToString::to_string));
+            let own = format!("Secret/{}", application.name());
+            let is_other =
+                |it: &String| !consumers.contains(it) && *it != own && !forecast.not_awaited.contains(it);
+            found.other_holders = forecast.holders.iter().filter(|it| is_other(it)).cloned().collect();
+            found.not_awaited = forecast.not_awaited;
+        }
+        Err(error) => {
+            found.not_checked.push(format!("copies of the Secret: {}", ApiError::from(error).message))
+        }
     }
     found
-}
-
-/// Finds the holders of the Secret's values that are not its consumers, as `coffer rotate --dry-run` would.
-async fn other_holders(
-    global: &Global,
-    server: &Server,
-    application: &Application,
-) -> Result<Vec<String>, ApiError> {
-    let options = coffer_holders::searching(global.trace_options(), application.name(), false);
-    let names = [application.name().to_owned()];
-    let traces = gather::report(&server.client, application.namespace(), &names, &options).await?;
-
-    let consumers = Vec::from_iter(application.consumers.iter().map(ToString::to_string));
-    let holders = traces.items.iter().flat_map(|it| coffer_holders::holders(it, |_| true));
-    let own = format!("Secret/{}", application.name());
-    Ok(holders.filter(|it| !consumers.contains(it) && *it != own).collect())
 }

@@ -241,6 +241,25 @@ fn an_isolated_rotation_waits_for_a_hand_made_copy_and_its_pods_without_naming_t
     shop.wait_for_rotation(|it| it["verified"] == 2);
 }
 
+#[test]
+fn the_command_names_the_copy_that_an_isolated_rotation_has_finished_without() {
+    let cluster = Cluster::start();
+    let home = tempfile::tempdir().expect("a directory");
+    let [shop, reports] = ["shop", "reports"].map(|it| Namespace::create(&cluster, it));
+    let _operator = start(&cluster, Release::of(Controller::Operator), shop.name, false, &home);
+    shop.create_credential();
+    reports.add("secrets/db", json!({"data": shop.get("secrets/db")["data"]}));
+
+    let store = format!("secretstores/{OLD}");
+    shop.patch(&store, &json!({"spec": shop.get(&format!("secretstores/{NEW}"))["spec"]}));
+    let mut rotate = crate::quiet();
+    rotate
+        .env("KUBECONFIG", cluster.server.kubeconfig())
+        .args(["rotate", "-n", shop.name, "es/db", "--wait"]);
+    let rotated = run(&mut rotate);
+    assert!(rotated.code == 1 && rotated.stderr.contains("earlier value: reports:Secret/db"), "{rotated:?}");
+}
+
 /// CI rotates logins and a lease on PostgreSQL. operator/controllers has the rules.
 mod long {
     use super::*;

@@ -12,10 +12,10 @@ use std::time::Duration;
 use coffer_model::annotations::rotation;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ObjectKey;
+use coffer_trace::holders::{Inquiry, StaleCopy};
 
 use crate::api::refresh;
 use crate::context::shared::Shared;
-use crate::credential::holders::{Inquiry, StaleCopy};
 use crate::credential::ledger::owner::is_annotated;
 
 /// The shortest pause between two searches of [`CopyRefresher::catch_up`].

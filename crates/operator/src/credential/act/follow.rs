@@ -14,7 +14,7 @@ use coffer_runtime::api::{ApiError, SECRETS};
 use super::issue::Run;
 use crate::credential::ledger::companion::{self, Companion, Delivered, Failure};
 use crate::credential::ledger::owner::Owner;
-use crate::credential::ledger::record::{self, Destination, Note, Reach};
+use crate::credential::ledger::record::{self, Destination, Note};
 use crate::credential::ledger::{self, Edit, Records};
 use crate::generated::provenance::{self, Provenance};
 use crate::generator;
@@ -106,21 +106,37 @@ impl Owner<'_> {
         Ok(!ledger::read_records(*self, [credential.state.clone()].into()).await?.is_empty())
     }
 
-    /// Creates the GeneratorState of a lease that was issued before the owner had `coffer.dev/retire`. Returns whether
-    /// the lease has a state now.
+    /// Creates the GeneratorStates of the unexpired leases that an earlier release has only named in `credentials`.
+    pub(crate) async fn adopt_leases(&self, credentials: &Credentials) -> Result<(), ApiError> {
+        let now = self.shared.clock.now();
+        for (key, credential) in &credentials.entries {
+            let is_valid = credential.term.is_some_and(|it| now < it.expires);
+            // Without its generator, a lease cannot be renewed, and the refresh reports that.
+            if is_valid
+                && credential.lease.is_some()
+                && let Err(Failure::Transient(error)) = self.is_recorded(key, credential).await
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the GeneratorState of a lease for which an earlier release has created none. Returns whether the lease
+    /// has a state now.
     async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
         let Self { shared, object, .. } = *self;
-        let is_revocable = self.policy.reach.is_cluster() || self.policy.leaked.contains(&credential.state);
-        let records_leases = is_revocable && shared.settings.generator_state;
         let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
-        let Some((_, reference)) = reference.filter(|_| records_leases) else { return Ok(false) };
+        let Some((_, reference)) = reference.filter(|_| shared.settings.generator_state) else {
+            return Ok(false);
+        };
         let resolved = generator::resolve(shared, &object.key.namespace, reference).await;
         let resolved = resolved.map_err(|error| Failure::Permanent(error.to_string()))?;
         let Some((lease, term)) = credential.lease.as_ref().zip(credential.term) else { return Ok(false) };
 
         let note = Note {
             issued: credential.since.to_string(),
-            reach: Reach::Cluster,
+            reach: self.policy.reach,
             ..Note::new(Destination::target_of(object))
         };
         let mut state = record::manifest(&object.reference(), key, &note, &resolved.resource, lease);

@@ -1,5 +1,5 @@
-//! Renews a lease for as long as its GeneratorState is kept. Only the service can say that a lease has ended, because a
-//! clock may be wrong.
+//! Renews a lease until the plan revokes it or leaves it to expire. Until then, only the service can say that it has
+//! ended, because a clock may be wrong.
 //!
 //! The login that owns a lease is renewed with it, unless that is a token from `tokenSecretRef` or from a caching
 //! proxy.
@@ -13,6 +13,7 @@ use coffer_runtime::api::{ApiError, ObjectKey, Preconditions};
 use coffer_runtime::outage::Cause;
 use coffer_types::time::Timestamp;
 
+use crate::context::schedule;
 use crate::context::shared::Shared;
 use crate::credential::ledger::record::GENERATOR_STATES;
 use crate::credential::ledger::stored::StoredState;
@@ -44,6 +45,12 @@ pub(crate) async fn is_lost(shared: &Shared, key: &ObjectKey, object: &Object) -
 pub(crate) async fn renew(stored: &StoredState<'_>) -> Result<Renewal, ApiError> {
     let Some((term, issuer)) = lease(stored) else { return Ok(Renewal::Wait(None)) };
     let now = stored.shared.clock.now();
+    if stored.record.runs_out() {
+        return match schedule::span(now, term.expires) {
+            Duration::ZERO => forget(stored).await.map(|()| Renewal::Written),
+            left => Ok(Renewal::Wait(Some(left))),
+        };
+    }
     let wait = expiry::renewal(term, now);
     if !wait.is_zero() {
         return Ok(Renewal::Wait(Some(wait)));

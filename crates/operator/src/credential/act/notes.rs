@@ -14,6 +14,7 @@ use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Note, Rec
 use crate::credential::ledger::{self, Edit};
 use crate::credential::observe::pushed::{PushedCopies, is_copy, may_have, places_of};
 use crate::credential::observe::readers::Readers;
+use crate::credential::observe::search::Search;
 use crate::credential::plan;
 use crate::push_record::ledger::Receipt;
 use crate::push_record::object::PushSecret;
@@ -24,7 +25,9 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
     let target = owner.target();
     let now = shared.clock.now();
 
-    // Find the owner's GeneratorStates whose revocation will wait for a search for holders.
+    note_mirrors(shared, owner).await?;
+
+    // Find the owner's GeneratorStates whose revocation will wait for a search of the cluster.
     let states = shared.caches.generator_states.select(&target.namespace, |key, record| {
         let awaits_search = record.reach.is_cluster() && plan::depends_on_holders(record, now);
         (awaits_search && record.owner_uid() == owner.uid).then(|| key.clone())
@@ -63,6 +66,23 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
             tracing::warn!(external_secret = %key, %error, "cannot note the copies of a deleted target");
         }
     }));
+    Ok(())
+}
+
+/// Records the mirrors of the target of `owner` in those of its GeneratorStates that have no rotation.
+async fn note_mirrors(view: &View, owner: &ExternalSecret) -> Result<(), ApiError> {
+    let states = view.caches.generator_states.select(&owner.key.namespace, |key, record| {
+        let is_searched =
+            record.reach.is_pods() && record.deadline.is_none() && record.owner_uid() == owner.uid;
+        is_searched.then(|| (key.clone(), record.clone()))
+    });
+    for (state, record) in &states {
+        let search = Search { view, state, record, destination: record.destination.as_ref(), lost: None };
+        let copies = search.mirrors().await.map_err(|error| ApiError::unreachable(error.to_string()))?;
+        if copies != record.copy_names {
+            ledger::write(&view.api, state, &[Edit::Copies(copies)]).await?;
+        }
+    }
     Ok(())
 }
 

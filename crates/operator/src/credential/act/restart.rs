@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::events::{Recorder, Severity};
+use coffer_trace::holders::{Inquiry, Inspection, Rollout, Sighting};
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::copies::CopyRefresher;
-use crate::credential::holders::{Inquiry, Inspection, MAX_HOLDERS, Rollout, Sighting};
+use crate::credential::holders::MAX_HOLDERS;
 use crate::credential::plan::findings::{NoHolderProof, Report, StuckHolders, shortened};
 
 /// The shortest pause between two searches for holders. The pause grows as a tenth of the task's age.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use coffer_model::annotations::rotation::{self, PAUSED, RETIRE, REVOKE, Rotation};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::queue::{Urgency, WorkQueue};
+use coffer_trace::holders::Inquiry;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +16,7 @@ use super::predecessor::AllChecks;
 use super::restart::{RestartTask, Restarter};
 use super::sessions::{self, Assignment, Watcher, Watches};
 use super::{after_delivery, hand_made};
-use crate::credential::holders::{Inquiry, Rotations};
+use crate::credential::holders::Rotations;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
 use crate::credential::observe::target::SearchValues;
@@ -218,6 +219,7 @@ pub(crate) fn subject(owner: Owner<'_>, record: &Rotation, values: &SearchValues
         since: current.delivered,
         known: Vec::new(),
         issued: values.issued.clone(),
+        hand_made: values.hand_made.clone(),
         ignored: values.carried.iter().chain(revoked).cloned().collect(),
         is_deleted: false,
         is_cut_over: current.cut_over,

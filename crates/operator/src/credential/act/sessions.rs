@@ -15,12 +15,12 @@ use coffer_model::annotations::sessions::Client;
 use coffer_providers::contract::ProviderError;
 use coffer_resolver::login_keys::Consumer;
 use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_trace::holders::Holders;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::credential::holders::Holders;
 use crate::credential::observe::sessions::SessionSource;
 use crate::credential::plan::clients::Clients;
 use crate::credential::plan::findings::shortened;

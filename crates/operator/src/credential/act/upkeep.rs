@@ -14,7 +14,7 @@ use crate::credential::ledger;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::{Destination, Note};
-use crate::credential::ledger::saved::Saved;
+use crate::credential::ledger::saved::{self, Saved};
 use crate::credential::ledger::stored::StoredState;
 use crate::generated::Record;
 use crate::generated::provenance::Provenance;
@@ -33,7 +33,7 @@ pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiE
     for name in &note.logins {
         stored.shared.resolver.connections.remember_credential(&stored.sibling_key(name)).await;
     }
-    if !is_wanted(stored) {
+    if !is_wanted(stored) && !lacks_values(stored) {
         return Ok(None);
     }
 
@@ -44,7 +44,9 @@ pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiE
             None => return Ok(None),
         },
     };
-    copy_login(stored, &note, &mut saved.login).await?;
+    if is_wanted(stored) {
+        copy_login(stored, &note, &mut saved.login).await?;
+    }
 
     let owner = stored.record.owner.as_ref();
     let owner =
@@ -71,7 +73,8 @@ pub(crate) async fn save_missing_values(owner: Owner<'_>, name: &str) -> Result<
 
 /// The time until [`save`] has to run again, to save missing values or to update the copy of the administrator's login.
 pub(crate) fn next(stored: &StoredState<'_>, note: &Note, is_saved: bool) -> Option<Duration> {
-    if is_wanted(stored) && !is_saved {
+    let is_recent = |issued| schedule::span(issued, stored.shared.clock.now()) < LOGIN_REFRESH;
+    if !is_saved && is_wanted(stored) || lacks_values(stored) && stored.record.issued.is_some_and(is_recent) {
         // The state gets no watch event when the companion receives its values, so this polls with a growing pause.
         let created = stored.object.metadata.creation_timestamp.as_ref()?.0;
         return Some(
@@ -81,12 +84,24 @@ pub(crate) fn next(stored: &StoredState<'_>, note: &Note, is_saved: bool) -> Opt
     (!note.logins.is_empty()).then_some(LOGIN_REFRESH)
 }
 
-/// Whether this operator keeps the values of the credential in a Secret of their own.
+/// Whether this operator keeps what is saved for the credential current. Any other has only the values of its issue.
 fn is_wanted(stored: &StoredState<'_>) -> bool {
     !stored.record.is_copy
         && stored
             .issuer()
-            .is_some_and(|it| it.is_ours(stored.shared) && stored.record.reach.saves_values_of(&it))
+            .is_some_and(|it| it.is_ours(stored.shared) && stored.record.reach.saves_login_of(&it))
+}
+
+/// Whether a Secret has the credential now, and its values were not saved at its issue.
+fn lacks_values(stored: &StoredState<'_>) -> bool {
+    let StoredState { shared, key, record, destination, .. } = stored;
+    let is_current =
+        record.confirmed && record.replacement.is_none() && record.deadline.is_none() && !record.deleting;
+    is_current
+        && !record.is_copy
+        && matches!(destination, Some(Destination::Secret(_)))
+        && shared.caches.secrets.get(&saved::key(key)).is_none()
+        && stored.issuer().is_some_and(|it| it.is_ours(shared))
 }
 
 /// Updates `login` from the administrator's Secrets and the CA ConfigMaps. The copy of a deleted object is kept.

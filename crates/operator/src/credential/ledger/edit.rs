@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_model::Object;
-use coffer_model::annotations::credentials::{LEFTOVERS, Leftover, Term};
+use coffer_model::annotations::credentials::{LEFTOVERS, Leftover, TERM, Term};
 use coffer_model::eso::Condition;
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use coffer_types::time::{Timestamp, rfc3339};
@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 use super::record::{
     COPIES, GENERATOR_STATES, LEAKED, LEFT, NOTE, Note, ORIGINAL, PROGRESS, Progress, READERS, REPLACEMENT,
-    RETURNED, Replacement, SIGNATURES, SURVEY, SURVEY_WANTED, Survey, TERM, UNCONFIRMED, WITHDRAWN,
+    RETURNED, Replacement, SIGNATURES, SURVEY, SURVEY_WANTED, Survey, UNCONFIRMED, WITHDRAWN,
 };
 use crate::context::shared::FIELD_MANAGER;
 
@@ -36,7 +36,7 @@ pub(crate) enum Edit {
     Withdrawn(Timestamp),
     /// No process can get the credential any more, or with `None`, one can again.
     Replacement(Option<Replacement>),
-    /// The target had these copies when its ExternalSecret was deleted.
+    /// These objects have the credential or have had it.
     Copies(Vec<String>),
     /// The lease has this lifetime now.
     Term(Term),

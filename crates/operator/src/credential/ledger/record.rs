@@ -1,15 +1,17 @@
 //! A GeneratorState: the durable record of one credential that has to be revoked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::{self, FailedRevocation, Leftover, Term};
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{GROUP, OWN_GROUP, StateSpec, VERSION, group_of};
-use coffer_model::{Object, eso, hash};
+use coffer_model::{Object, ObjectRef, eso, hash};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::Kept;
+use coffer_trace::holders::names;
+use coffer_trace::holders::nearby::Possession;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -44,11 +46,9 @@ pub(super) const READERS: &str = "coffer.dev/readers";
 pub(super) const WITHDRAWN: &str = "coffer.dev/withdrawn";
 /// The annotation with the credential's [`Replacement`].
 pub(super) const REPLACEMENT: &str = "coffer.dev/replacement";
-/// The annotation with the [`Term`] of a lease, which the operator renews.
-pub(super) const TERM: &str = "coffer.dev/term";
 /// The value of [`credentials::LEFTOVERS`] that makes the operator list the server's credentials again at once.
 pub(super) const SURVEY_WANTED: &str = "[]";
-/// The annotation with the copies that the target had when its ExternalSecret was deleted, separated by commas.
+/// The annotation with the known [`Copies`], separated by commas. One that has lost the credential ends in `=TIME`.
 pub(super) const COPIES: &str = "coffer.dev/copies";
 /// The annotation in which a deleted GeneratorState keeps the [`Progress`] of its revocation.
 pub(super) const PROGRESS: &str = "coffer.dev/ending";
@@ -70,7 +70,7 @@ const PREFIX_LENGTH: usize = 58;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "bool", into = "bool")]
 pub(crate) enum Reach {
-    /// The pods of the target and of its declared readers are searched, and nothing is restarted.
+    /// The own namespace is searched, and elsewhere the declared copies with their pods. Nothing is restarted.
     #[default]
     Pods,
     /// A rotation restarts the holders, and searches the whole cluster for copies too.
@@ -86,9 +86,9 @@ impl Reach {
         *self == Self::Pods
     }
 
-    /// Whether the values that this generator issues are saved in a Secret of their own. Without a rotation, that
-    /// holds only for Coffer's own kinds, so that a manifest which ESO could run too gets no further Secret.
-    pub(crate) fn saves_values_of(self, resolved: &Resolved) -> bool {
+    /// Whether the Secret with the values of a credential also keeps a current copy of its generator's login. Without a
+    /// rotation, only Coffer's own kinds need that.
+    pub(crate) fn saves_login_of(self, resolved: &Resolved) -> bool {
         self == Self::Cluster || group_of(resolved.kind()) == OWN_GROUP
     }
 }
@@ -190,6 +190,23 @@ pub(crate) struct Replacement {
     pub(crate) readers_since: Option<i64>,
     /// Whether the credential is kept only for the processes that have read it, and ends with the last of them.
     pub(crate) awaits_processes: bool,
+    /// Whether the credential is a lease that has no holder left, and is no longer renewed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) runs_out: bool,
+}
+
+/// The objects other than its destinations that have a credential or have had it.
+pub(crate) type Copies = BTreeMap<ObjectRef, Possession>;
+
+/// The items of the annotation [`COPIES`] in a GeneratorState of `namespace`.
+pub(crate) fn encode_copies(copies: &Copies, namespace: &str) -> Vec<String> {
+    /// With long names, this many fill a third of the space for annotations.
+    const MAX_RECORDED: usize = 250;
+    let item = |(copy, possession): (&ObjectRef, &Possession)| match possession {
+        Possession::Has => names::name(copy, namespace),
+        Possession::LostBy(time) => format!("{}={time}", names::name(copy, namespace)),
+    };
+    copies.iter().filter(|(it, _)| names::input(it).is_some()).take(MAX_RECORDED).map(item).collect()
 }
 
 /// What one pass over a deleted GeneratorState stores for the next, also across a restart. The times are Unix times.
@@ -263,6 +280,8 @@ pub(crate) struct Record {
     /// Since when no destination has the credential, if readers may still have it.
     pub(crate) withdrawn: Option<Timestamp>,
     pub(crate) replacement: Option<Replacement>,
+    /// The items of the annotation [`COPIES`].
+    pub(crate) copy_names: Vec<String>,
     /// Whether the GeneratorState is being deleted: with its owner or its namespace, or at its deadline.
     pub(crate) deleting: bool,
     /// Where the credential was delivered. `None` for a state that ESO has written, and for one that only revokes a
@@ -305,6 +324,7 @@ impl Record {
         let spec: StateSpec = eso::decode_partly(&object.spec);
         let annotation = |key: &str| metadata.annotations.as_ref()?.get(key);
         let has_annotation = |key: &str| annotation(key).is_some();
+        let items = |key: &str| annotation(key).into_iter().flat_map(|it| it.split_terminator(','));
         let noted_issue_time = note.as_ref().and_then(|note| note.issued.parse().ok());
         let reach = note.as_ref().map(|note| note.reach).unwrap_or_default();
         let owner = metadata.owner_references.iter().flatten().next();
@@ -326,11 +346,8 @@ impl Record {
             confirmed: !has_annotation(UNCONFIRMED),
             is_saved_first: annotation(UNCONFIRMED).is_some_and(|it| it == SAVING),
             left: has_annotation(LEFT),
-            readers: annotation(READERS)
-                .iter()
-                .flat_map(|all| all.split_terminator(','))
-                .map(str::to_owned)
-                .collect(),
+            readers: items(READERS).map(str::to_owned).collect(),
+            copy_names: items(COPIES).map(str::to_owned).collect(),
             withdrawn: annotation(WITHDRAWN).and_then(|time| time.parse().ok()),
             replacement: annotation(REPLACEMENT).and_then(|text| serde_json::from_str(text).ok()),
 
@@ -338,7 +355,7 @@ impl Record {
             reach,
             needs_search: reach == Reach::Cluster && !has_annotation(UNCOPIED),
             follows_edits: note.as_ref().is_some_and(|note| note.follows_edits),
-            term: annotation(TERM).and_then(|text| serde_json::from_str(text).ok()),
+            term: Term::of(metadata),
             is_leaked: has_annotation(LEAKED),
             deadline: spec.garbage_collection_deadline.and_then(|time| time.parse().ok()),
             deleting: metadata.deletion_timestamp.is_some(),
@@ -376,6 +393,31 @@ impl Record {
     /// Whether only the processes that have read the credential keep it valid.
     pub(crate) fn awaits_processes(&self) -> bool {
         self.replacement.is_some_and(|it| it.awaits_processes)
+    }
+
+    /// Whether the credential is a lease without a rotation. That expires instead of being revoked, because readers
+    /// outside the cluster may have it.
+    pub(crate) fn ends_by_expiry(&self) -> bool {
+        self.term.is_some() && self.reach.is_pods()
+    }
+
+    /// Whether the credential is a lease that is no longer renewed.
+    pub(crate) fn runs_out(&self) -> bool {
+        self.replacement.is_some_and(|it| it.runs_out)
+    }
+
+    /// The Unix time of the issue, or the earliest time if that is unknown.
+    pub(crate) fn issued_second(&self) -> i64 {
+        self.issued.map_or(i64::MIN, Timestamp::as_second)
+    }
+
+    /// The recorded copies of the credential, whose GeneratorState is in `namespace`.
+    pub(crate) fn copies(&self, namespace: &str) -> Copies {
+        let decode = |item: &String| {
+            let (name, time) = item.split_once('=').unwrap_or((item, ""));
+            Some((names::decode(name, namespace)?, time.parse().map_or(Possession::Has, Possession::LostBy)))
+        };
+        self.copy_names.iter().filter_map(decode).collect()
     }
 
     pub(crate) fn is_past_deadline(&self, now: Timestamp) -> bool {

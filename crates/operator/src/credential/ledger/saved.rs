@@ -9,9 +9,13 @@
 //! deleted, and expires by itself. If a quota rejects this Secret, the credential is delivered anyway, and after a
 //! deletion the GeneratorState says how to revoke it.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use coffer_inventory::list;
 use coffer_model::Labels;
+use coffer_model::annotations::INTERNAL_LABEL;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::login::words::ends_with_password;
 use coffer_resolver::stores::SavedLogin;
@@ -125,6 +129,13 @@ impl Saved {
             .map(|(_, value)| value)
     }
 
+    /// The [secrets](Self::secrets) under their keys, unless they are rendered values, which other sources share.
+    pub(crate) fn searchable(&self) -> SecretMap {
+        let secrets = if self.is_rendered { Vec::new() } else { self.secrets() };
+        let entries = self.values.iter().filter(|(_, value)| secrets.contains(value));
+        entries.map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+
     /// Whether one of the values is in `data`.
     pub(crate) fn occurs_in(&self, data: &SecretMap) -> bool {
         self.values.values().any(|value| contains(data, value))
@@ -133,7 +144,23 @@ impl Saved {
     /// What is saved for the GeneratorState `state`, with its Secret. `None` if that is absent or has other content.
     pub(crate) async fn read(api: &Api, state: &ObjectKey) -> Result<Option<(Self, Secret)>, ApiError> {
         let secret = api.get::<Secret>(&SECRETS, &key(state)).await?;
-        Ok(secret.and_then(|it| Some((serde_json::from_slice(it.data.get(KEY)?.expose()).ok()?, it))))
+        Ok(secret.and_then(|it| Some((Self::parse(&it)?, it))))
+    }
+
+    /// What is saved in `namespace`, by the names of the GeneratorStates.
+    pub(crate) async fn all(api: &Api, namespace: &str) -> Result<BTreeMap<String, Self>, ApiError> {
+        let path = SECRETS.path(namespace, "", "");
+        let path = format!("{path}?{}&labelSelector={INTERNAL_LABEL}%3D{CREDENTIAL}", list::PAGED);
+        let mut all = BTreeMap::new();
+        let mut add = |secret: Secret| {
+            all.extend(secret.annotation(STATE).map(str::to_owned).zip(Self::parse(&secret)));
+        };
+        list::each(api.client(), &path, &mut add).await?;
+        Ok(all)
+    }
+
+    fn parse(secret: &Secret) -> Option<Self> {
+        serde_json::from_slice(secret.data.get(KEY)?.expose()).ok()
     }
 
     /// Updates `existing`, or creates the Secret for the GeneratorState `state` with this `uid`.

@@ -15,8 +15,7 @@ use coffer_runtime::queue::Outcome;
 
 use super::edit::Edit;
 use super::record::{
-    COPIES, Destination, FINALIZER, GENERATOR_STATES, Note, PROGRESS, Progress, Record, SIGNATURES,
-    SURVEY_WANTED,
+    Destination, FINALIZER, GENERATOR_STATES, Note, PROGRESS, Progress, Record, SIGNATURES, SURVEY_WANTED,
 };
 use super::saved::Saved;
 use crate::api::object;
@@ -132,11 +131,6 @@ impl<'a> StoredState<'a> {
 
     pub(crate) fn progress(&self) -> Progress {
         self.annotation(PROGRESS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
-    }
-
-    /// The copies that the target had when its ExternalSecret was deleted.
-    pub(crate) fn copies(&self) -> Vec<String> {
-        self.items(COPIES)
     }
 
     pub(crate) fn signatures(&self) -> Vec<String> {

@@ -5,17 +5,20 @@
 
 use std::collections::BTreeSet;
 
+use coffer_inventory::input::InputKind;
 use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::Relation;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_trace::holders::{Inquiry, Sighting};
 
 use super::pushed::PushedCopies;
 use super::readers::{self, Lag, Readers};
-use crate::context::processes::Processes;
-use crate::credential::holders::{Inquiry, MAX_HOLDERS, Sighting};
+use super::search::Search;
+use crate::context::processes::Listed;
+use crate::credential::holders::MAX_HOLDERS;
 use crate::credential::ledger;
 use crate::credential::ledger::record::Destination;
 use crate::credential::ledger::saved::{Saved, contains};
@@ -56,13 +59,20 @@ pub(crate) async fn holders(
     }
 }
 
-/// Finds a running process that holds a credential which no Secret or store has any more.
+/// Finds a running process or a copy that holds a credential which no destination or reader has any more.
 pub(crate) async fn of_processes(stored: &StoredState<'_>) -> Result<Seen, ApiError> {
-    let StoredState { shared, key, record, .. } = stored;
-    let secret = stored.destination.as_ref().and_then(Destination::secret);
-    let readers = readers_of(stored, secret).await?;
-    let holder = readers.process(shared, &mut Processes::default(), (key, record), secret).await;
-    Ok(Seen { holder, ..Seen::default() })
+    let readers = readers_of(stored, stored.destination.as_ref().and_then(Destination::secret)).await?;
+    Ok(search_of(stored).run(&readers).await)
+}
+
+/// The search for the holders of the credential of `stored`, if it has no rotation.
+pub(crate) fn search_of<'a>(stored: &'a StoredState<'_>) -> Search<'a> {
+    // Unless it has outlasted the state and so was reported as its holder, a target is deleted with its owner. All
+    // credentials of a deleted release can then share one search.
+    let deleted = stored.object.metadata.deletion_timestamp.as_ref();
+    let lost = deleted.filter(|_| stored.progress().reported.is_none()).map(|it| it.0.as_second());
+    let destination = stored.destination.as_ref();
+    Search { view: stored.shared, state: stored.key, record: &stored.record, destination, lost }
 }
 
 /// Whether a pod still uses the credential's Secret. `None` if the pods cannot be listed.
@@ -73,7 +83,10 @@ pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
     let secret = stored.sibling_key(name);
     match &stored.shared.settings.rotations {
         Some(rotations) if stored.record.reach.is_cluster() => rotations.holders.is_consumed(&secret).await,
-        _ => Processes::default().of(stored.shared, &secret).await.ok().map(|all| !all.is_empty()),
+        _ => {
+            let running = stored.shared.running(&secret.namespace, None, Listed::Pods).await.ok()?;
+            Some(!running.reads(InputKind::Secret, &secret).is_empty())
+        }
     }
 }
 
@@ -222,7 +235,7 @@ async fn search(
 
     let deleted = stored.object.metadata.deletion_timestamp.as_ref();
     let mut earlier = BTreeSet::from_iter(known.iter().cloned());
-    earlier.extend(stored.copies());
+    earlier.extend(stored.record.copy_names.iter().cloned());
     let inquiry = Inquiry {
         secret: stored.sibling_key(name),
         since: deleted.map_or(stored.shared.clock.now(), |time| time.0),
@@ -232,6 +245,7 @@ async fn search(
         awaited_server: None,
         known: Vec::from_iter(earlier),
         issued: vec![saved.values.clone()],
+        hand_made: Vec::new(),
         ignored: Vec::new(),
         is_deleted: stored.shared.caches.secrets.get(&stored.sibling_key(name)).is_none_or(|it| it.managed),
     };
@@ -256,16 +270,17 @@ async fn readers_of(stored: &StoredState<'_>, secret: Option<&str>) -> Result<Re
 async fn of_readers(stored: &StoredState<'_>, secret: Option<&str>) -> Result<Seen, ApiError> {
     let StoredState { shared, key, record, .. } = stored;
     let readers = readers_of(stored, secret).await?;
-    let holder = match readers.lag(record) {
+    let held = |hold| Seen { holder: Some(hold), ..Seen::default() };
+    let seen = match readers.lag(record) {
         // The search of the cluster has covered the processes.
-        Lag::None if record.reach.is_cluster() => None,
-        Lag::None => readers.process(shared, &mut Processes::default(), (key, record), secret).await,
-        Lag::Undated => Some(Hold::Readers),
-        Lag::Behind(reader) => Some(Hold::Reader {
+        Lag::None if record.reach.is_cluster() => Seen::default(),
+        Lag::None => search_of(stored).run(&readers).await,
+        Lag::Undated => held(Hold::Readers),
+        Lag::Behind(reader) => held(Hold::Reader {
             target: reader.clone(),
             who: readers::describe(reader, &key.namespace),
             outlives_namespace: !shared.is_terminating(&reader.namespace).await,
         }),
     };
-    Ok(Seen { holder, readers: Some(&readers.ids(Some(record)) | &record.readers), ..Seen::default() })
+    Ok(Seen { readers: Some(&readers.ids(Some(record)) | &record.readers), ..seen })
 }

@@ -1,5 +1,5 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
-//! Only the search for their processes sends a request. If two locations cannot be told apart, they count as the same.
+//! This sends no request. If two locations cannot be told apart, they count as the same.
 //!
 //! A reader's token stays valid until it has refreshed successfully or its Secret is deleted, so a reader keeps one to
 //! about three more tokens valid.
@@ -8,19 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use coffer_model::annotations::rotation;
 use coffer_model::eso::template::SourceKind;
-use coffer_model::secret::Secret;
 use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::{Store, WINDOW};
-use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use super::pushed::PushedCopies;
 use crate::api::conditions::Received;
-use crate::context::processes::Processes;
 use crate::context::view::View;
 use crate::credential::ledger::record::Record;
 use crate::credential::plan::Hold;
@@ -334,17 +331,16 @@ impl Readers {
     /// The readers that can get the credential `state` by their spec, or that its GeneratorState has recorded.
     fn of_credential<'a>(&'a self, state: Option<&Record>) -> impl Iterator<Item = &'a Reader> {
         self.0.iter().filter(move |reader| {
-            Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
+            Some(state.map_or(i64::MAX, Record::issued_second)) <= reader.declared_until
                 || state.is_some_and(|state| reader.among(&state.readers).next().is_some())
         })
     }
 
-    /// Who may still have the replaced credential of the GeneratorState `key`, which was delivered to `secret` or to
-    /// stores: a store, a reader, or else a process.
-    pub(crate) async fn holder(
+    /// A store or a reader that may still have the replaced credential of the GeneratorState `key`, which was delivered
+    /// to `secret` or to stores.
+    pub(crate) fn holder(
         &self,
-        view: &View,
-        (copies, processes): (&PushedCopies, &mut Processes),
+        copies: &PushedCopies,
         (key, record): (&ObjectKey, &Record),
         secret: Option<&str>,
     ) -> Option<Hold> {
@@ -355,7 +351,7 @@ impl Readers {
             return Some(Hold::Pushed(pusher.to_owned()));
         }
         match self.lag(record) {
-            Lag::None => self.process(view, processes, (key, record), secret).await,
+            Lag::None => None,
             Lag::Undated => Some(Hold::Readers),
             Lag::Behind(reader) => Some(Hold::Reader {
                 target: reader.clone(),
@@ -365,49 +361,15 @@ impl Readers {
         }
     }
 
-    /// A running process that has started while `secret` or the Secret of a reader had the credential of the
-    /// GeneratorState `key`. Call this once no Secret has it any more.
-    pub(crate) async fn process(
-        &self,
-        view: &View,
-        processes: &mut Processes,
-        (key, record): (&ObjectKey, &Record),
-        secret: Option<&str>,
-    ) -> Option<Hold> {
-        if let Err(stale) = view.caches.require_current() {
-            return Some(Hold::Stale(stale));
-        }
-        let target =
-            secret.map(|name| (ObjectKey::new(&key.namespace, name), record.replacement.map(|it| it.since)));
-        let readers_since = record.replacement.and_then(|it| it.readers_since);
-        let copies =
-            self.later(record).filter(|it| it.has_secret()).map(|it| (it.target.clone(), readers_since));
-
-        for (secret, until) in Vec::from_iter(target.into_iter().chain(copies)) {
-            let Ok(mut running) = processes.of(view, &secret).await else { return Some(Hold::UnknownPods) };
-            let rereads_files = rereads_files(view, &secret);
-            running.retain(|it| !(rereads_files && it.is_from_file));
-            let until = match until {
-                None if !running.is_empty() => last_write(view, &secret).await,
-                until => until,
-            };
-
-            let times = issued(record)..=until.unwrap_or(i64::MAX);
-            if let Some(holder) = running.into_iter().find(|it| it.may_have_read(times.clone())) {
-                let is_at_home = secret.namespace == key.namespace;
-                return Some(Hold::Process(if is_at_home {
-                    holder.pod
-                } else {
-                    "a pod in another namespace".to_owned()
-                }));
-            }
-        }
-        None
+    /// The Secrets of the readers that may have had the credential `state`.
+    pub(crate) fn secrets<'a>(&'a self, state: &Record) -> impl Iterator<Item = &'a ObjectKey> {
+        self.later(state).filter(|it| it.has_secret()).map(|it| &it.target)
     }
 
     /// The readers of the credential `state` that have refreshed since its issue.
     fn later<'a>(&'a self, state: &Record) -> impl Iterator<Item = &'a Reader> {
-        self.of_credential(Some(state)).filter(|it| issued(state) <= it.read.saturating_add(READ_DELAY))
+        self.of_credential(Some(state))
+            .filter(|it| state.issued_second() <= it.read.saturating_add(READ_DELAY))
     }
 
     /// Whether a reader that has refreshed since the issue of `state` may still have that credential.
@@ -422,18 +384,6 @@ impl Readers {
     }
 }
 
-/// The Unix time of the last write of `secret`, by which it has lost any value that it lacks now.
-async fn last_write(view: &View, secret: &ObjectKey) -> Option<i64> {
-    let secret = view.api.get::<Secret>(&SECRETS, secret).await.ok()??;
-    secret.metadata.managed_fields?.iter().filter_map(|it| Some(it.time.as_ref()?.0.as_second())).max()
-}
-
-/// Whether an ExternalSecret of `secret` says that every program reads its mounted files again.
-fn rereads_files(view: &View, secret: &ObjectKey) -> bool {
-    let says_so = |it: &ExternalSecret| rotation::rereads_files(&it.annotations) && it.targets_secret(secret);
-    !view.caches.external_secrets.select(&secret.namespace, |_, it| says_so(it).then_some(())).is_empty()
-}
-
 /// Names `reader` in a message for `namespace`, which must not learn the names of objects in other namespaces.
 pub(crate) fn describe(reader: &ObjectKey, namespace: &str) -> String {
     if reader.namespace == namespace {
@@ -441,8 +391,4 @@ pub(crate) fn describe(reader: &ObjectKey, namespace: &str) -> String {
     } else {
         "a target in another namespace".to_owned()
     }
-}
-
-fn issued(state: &Record) -> i64 {
-    state.issued.map_or(i64::MIN, Timestamp::as_second)
 }

@@ -23,6 +23,8 @@ use crate::generator;
 pub(crate) struct SearchValues {
     /// The issued values of the replaced credentials that no generation of the companion has in that form.
     pub(crate) issued: Vec<SecretMap>,
+    /// The secrets among them that a person has created.
+    pub(crate) hand_made: Vec<SecretBytes>,
     /// The secrets that the target still has, but from another source. Under their former keys, they would look
     /// replaced.
     pub(crate) carried: Vec<SecretBytes>,
@@ -105,7 +107,12 @@ impl Owner<'_> {
                 Some(saved) if found_by_value.contains(name) && !record.is_original && !saved.is_rendered => {
                     values.carried.extend(saved.recognized_secrets().cloned())
                 }
-                Some(saved) => values.issued.push(saved.values),
+                Some(saved) => {
+                    values
+                        .hand_made
+                        .extend(saved.values.get("password").filter(|_| record.is_original).cloned());
+                    values.issued.push(saved.values);
+                }
                 None if its_generations.is_empty() => {
                     observations.entry(name.clone()).or_default().holder = Some(Hold::LostValues)
                 }

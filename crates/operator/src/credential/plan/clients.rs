@@ -18,9 +18,8 @@ use std::time::Duration;
 
 use coffer_model::annotations::sessions::Client;
 use coffer_providers::login::{Origin, Session, SessionList};
+use coffer_trace::holders::PodAddress;
 use coffer_types::time::Timestamp;
-
-use crate::credential::holders::PodAddress;
 
 /// A client stops holding a replaced login after the server has been watched for this long without a session of it.
 const QUIET: Duration = Duration::from_secs(24 * 3600);

@@ -92,6 +92,12 @@ pub(crate) fn renewal(term: Term, now: Timestamp) -> Duration {
     wait.clamp(MIN_RENEWAL_PAUSE, MAX_RENEWAL_PAUSE).saturating_sub(span(last, now))
 }
 
+/// The end of a lease that was `issued` at this time, if its renewals fail or most of its longest lifetime has passed.
+pub(crate) fn near_end(term: Term, issued: Timestamp, now: Timestamp) -> Option<Timestamp> {
+    let limit = term.limit.filter(|limit| Share::default().between(issued, *limit) <= now);
+    term.failing.then_some(term.expires).or(limit)
+}
+
 /// The time until a failed renewal is tried again.
 pub(crate) fn retry(term: Term, now: Timestamp) -> Duration {
     (span(now, term.expires).max(span(term.expires, now)) / 10)

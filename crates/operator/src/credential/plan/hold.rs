@@ -1,6 +1,11 @@
 //! The reasons for which a credential is kept.
 
 use coffer_runtime::api::ObjectKey;
+use coffer_trace::holders::nearby::Unlisted;
+use coffer_types::time::{Timestamp, rfc3339};
+
+use super::expiry;
+use crate::credential::ledger::record::Record;
 
 /// Why a credential is still needed.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
@@ -27,6 +32,14 @@ pub(crate) enum Hold {
     Process(String),
     #[error("the pods or the Leases of a namespace cannot be listed")]
     UnknownPods,
+    /// An object that has the credential, such as "Secret/backup".
+    #[error("{0} has a copy of the credential")]
+    Copy(String),
+    #[error(transparent)]
+    UnknownCopies(Unlisted),
+    /// Its processes and copies are searched for before its next renewal.
+    #[error("its holders have not been searched for yet")]
+    Unsearched,
     #[error("the stores of PushSecret {0} may still hold the credential")]
     Pushed(String),
     #[error("the stores of its PushSecret still hold the credential")]
@@ -44,19 +57,43 @@ pub(crate) enum Hold {
 }
 
 impl Hold {
-    /// Whether no Secret or store has the credential, and it is kept only for the processes that may have read it.
+    /// Whether no destination or reader has the credential, and it is kept only for the processes and the copies that
+    /// may have got it from there.
     pub(crate) fn is_of_processes(&self) -> bool {
-        matches!(self, Self::Process(_) | Self::UnknownPods)
+        matches!(
+            self,
+            Self::Process(_) | Self::UnknownPods | Self::Copy(_) | Self::UnknownCopies(_) | Self::Unsearched
+        )
+    }
+
+    /// What a person should know about this hold on the GeneratorState `state`, if anything. A held lease is normal
+    /// until it nears its end.
+    pub(crate) fn warning(&self, (state, record): (&str, &Record), now: Timestamp) -> Option<String> {
+        let Some(term) = record.term.filter(|_| record.ends_by_expiry()) else {
+            return self.is_of_processes().then(|| self.with_remedies(state));
+        };
+        let end = expiry::near_end(term, record.issued?, now).filter(|_| self.is_of_processes())?;
+        Some(format!(
+            "{self}, and its lease ends at {}. {}. If that is before the role's max_ttl, the lease ends with the \
+             login of its generator, whose policy needs update on auth/token/renew-accessor",
+            rfc3339(end),
+            self.remedy()
+        ))
+    }
+
+    fn remedy(&self) -> &'static str {
+        match self {
+            Self::UnknownPods | Self::UnknownCopies(_) => "Let the operator list them",
+            Self::Copy(_) => "Update or delete that copy",
+            _ => {
+                "Restart it, or have Coffer do that: turn rotations on for this namespace, and add the annotation coffer.dev/retire"
+            }
+        }
     }
 
     /// This hold [of processes](Self::is_of_processes) on the GeneratorState `state`, with what ends it.
     pub(crate) fn with_remedies(&self, state: &str) -> String {
-        let remedy = match self {
-            Self::UnknownPods => "Let the operator list them",
-            _ => {
-                "Restart it, or have Coffer do that: turn rotations on for this namespace, and add the annotation coffer.dev/retire"
-            }
-        };
+        let remedy = self.remedy();
         format!(
             "{self}. {remedy}. To revoke the credential anyway, set spec.garbageCollectionDeadline of GeneratorState \
              {state} to a past time"
@@ -79,6 +116,9 @@ impl Hold {
             | Self::Pod(_)
             | Self::Process(_)
             | Self::UnknownPods
+            | Self::Copy(_)
+            | Self::UnknownCopies(_)
+            | Self::Unsearched
             | Self::Pushed(_)
             | Self::Stale(_)
             | Self::Found(_) => false,

@@ -1,7 +1,7 @@
 //! Decides what happens to each credential. Pure.
 //!
 //! [`plan`] gets the records and the facts. It derives each credential's [`State`], and [`action`] has the rules.
-//! One rule ends a replaced credential: no running process can have it. Without a rotation, `previous` also keeps the
+//! One rule ends a replaced credential: no running process or copy can have it. Without a rotation, `previous` also keeps the
 //! latest ones. A rotation (`when_unused`) searches further, and has a least time (`keep`), a latest time (`deadline`),
 //! the findings of surveys (`server`), those of `sessions`, and a `status`.
 //! `request` says whether a request of `coffer rotate` may run, and how it has ended.
@@ -104,7 +104,7 @@ pub(crate) enum Occasion<'a> {
 }
 
 /// What was observed about one credential.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Seen {
     pub(crate) presence: Presence,
     /// Whether an emergency rotation names the credential as leaked, so that it is revoked whoever holds it.
@@ -116,6 +116,8 @@ pub(crate) struct Seen {
     /// The IDs of the other ExternalSecrets and PushSecrets that may have read the credential. `None` if they were not
     /// looked for.
     pub(crate) readers: Option<BTreeSet<String>>,
+    /// The copies to record. `None` if they were not looked for.
+    pub(crate) copies: Option<Vec<String>>,
 }
 
 /// Whether the destination of a living owner has a credential. The target of a deleted owner is only a holder.
@@ -144,6 +146,8 @@ pub(crate) enum Action {
     Order(Vec<Edit>),
     /// The caller sends the revocation to the server now.
     Revoke(Revocable),
+    /// The lease is no longer renewed, which the edits record.
+    Expire(Vec<Edit>),
     /// The record goes and the credential may stay valid, for this reason.
     Abandon(String),
 }
@@ -152,7 +156,7 @@ impl Action {
     /// The edits that this action writes to the GeneratorState.
     pub(crate) fn edits(&self) -> &[Edit] {
         match self {
-            Self::Keep(_, edits) | Self::Order(edits) => edits,
+            Self::Keep(_, edits) | Self::Order(edits) | Self::Expire(edits) => edits,
             Self::Revoke(_) | Self::Abandon(_) => &[],
         }
     }
@@ -228,11 +232,15 @@ fn action(
     occasion: Occasion<'_>,
     now: Timestamp,
 ) -> Action {
+    // Outside a rotation, a lease expires where any other credential is revoked or abandoned.
+    let expires = record.ends_by_expiry() && !matches!(occasion, Occasion::Rotation(_));
+    let or_expire = |action| if expires { expire(record, occasion, now) } else { action };
+
     // 1. A copied or restored record revokes nothing, because its original may be in use.
     if record.is_copy && matches!(occasion, Occasion::Deletion { .. }) {
         let why =
             "this state is a copy, so its original may still need it, or have revoked it and freed its name";
-        return Action::Abandon(why.to_owned());
+        return or_expire(Action::Abandon(why.to_owned()));
     }
 
     // 2. No plan orders the end of what the destination has or is about to get, not even an emergency.
@@ -247,16 +255,19 @@ fn action(
 
     // 4. It is revoked when neither the policy nor a holder needs it.
     let replacement = replacement(record, seen, need.as_ref(), occasion, now);
-    let Some(hold) = need.or_else(|| seen.holder.clone()) else { return revoke(seen, occasion, now) };
+    let Some(hold) = need.or_else(|| seen.holder.clone()) else {
+        return or_expire(revoke(seen, occasion, now));
+    };
 
     // 5. A namespace that is being deleted does not wait for ever.
     let mut notes = reader_notes(record, seen, &hold, now);
+    notes.extend(seen.copies.clone().filter(|it| *it != record.copy_names).map(Edit::Copies));
     notes.extend((replacement != record.replacement).then_some(Edit::Replacement(replacement)));
     if let Occasion::Deletion { namespace_wait: Some(wait) } = occasion
         && notes.is_empty()
         && (NAMESPACE_LIMIT <= wait || hold.outlasts_namespace())
     {
-        return Action::Abandon(format!("its namespace was deleted, and {hold}"));
+        return or_expire(Action::Abandon(format!("its namespace was deleted, and {hold}")));
     }
     Action::Keep(hold, notes)
 }
@@ -295,6 +306,16 @@ fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
     Action::Order(edits)
 }
 
+/// The action that leaves a lease to expire.
+fn expire(record: &Record, occasion: Occasion<'_>, now: Timestamp) -> Action {
+    if matches!(occasion, Occasion::Discard { is_recorded: false }) {
+        return Action::Expire(Vec::new());
+    }
+    let since = record.replacement.map_or(now.as_second(), |it| it.since);
+    let replacement = Replacement { since, readers_since: None, awaits_processes: true, runs_out: true };
+    Action::Expire(vec![Edit::Replacement(Some(replacement))])
+}
+
 /// What a kept credential's record should say about the processes that can hold it. Each time is that of the first plan
 /// which finds the credential gone, so a kill can only make it later.
 fn replacement(
@@ -324,7 +345,8 @@ fn replacement(
         (None, _) => now.as_second(),
     };
     let readers_since = known.and_then(|it| it.readers_since).unwrap_or(now.as_second());
-    Some(Replacement { since, readers_since: (!has_readers).then_some(readers_since), awaits_processes })
+    let readers_since = (!has_readers).then_some(readers_since);
+    Some(Replacement { since, readers_since, awaits_processes, runs_out: record.runs_out() })
 }
 
 /// Whether an emergency ends the hand-made password of `record` now: it names that password, the generator may end it,

@@ -4,13 +4,14 @@
 //! then ends with the last process that has started with it. B stays, for the holders that no list of pods shows. On a
 //! server with two slots, A is released before C is issued.
 //!
-//! A revocation without a rotation needs all of the following. Other copies are searched only with `coffer.dev/retire`.
+//! A revocation without a rotation needs all of the following.
 //!
 //! - Two successors have reached every destination, and a periodic owner has issued the first of them an interval ago.
 //!   Or no destination has taken the credential. Or its destination is gone, and no ExternalSecret will create it.
 //! - A new list of the PushSecrets shows no record that may stand for a copy.
 //! - Each ExternalSecret that may have read it has refreshed since it was withdrawn.
-//! - A new list of pods and Leases shows no process that has started while a Secret had it.
+//! - No object of its namespace has its values, and no mirror elsewhere lags behind.
+//! - No process runs that has started while its target, a reader or one of those copies had it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -64,15 +65,18 @@ impl IssueFacts {
         }
     }
 
-    /// Whether a delivery decides about this credential at all. Only a rotation retires a lease.
+    /// Whether a delivery decides about this credential at all. A rotation retires its own leases.
     pub(crate) fn may_retire(&self, name: &str, record: &Record) -> bool {
         let is_released = record.deadline.is_some() || record.awaits_processes();
-        !is_released && !record.left && record.term.is_none() && !self.leaves_to_rotation(name)
+        let is_rotated_lease = record.term.is_some() && !record.ends_by_expiry();
+        !is_released && !record.left && !is_rotated_lease && !self.leaves_to_rotation(name)
     }
 }
 
 /// Says which replaced credentials are kept in any case: the last delivered one that has served its interval, and any
-/// later one. The ledger has the credentials that the delivery has replaced and [may retire](IssueFacts::may_retire).
+/// later one. A lease needs no such reserve, because it only expires.
+///
+/// The ledger has the credentials that the delivery has replaced and [may retire](IssueFacts::may_retire).
 pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &IssueFacts) -> Needs<'a> {
     let delivered = ledger.records.values().filter(|record| {
         // Creating the owner again is no request for a new credential, so its pods may have any of the inherited ones.
@@ -83,7 +87,9 @@ pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &IssueFacts) -> Need
     ledger
         .records
         .iter()
-        .map(|(name, record)| (name, (last <= record.issued).then_some(Hold::Recent)))
+        .map(|(name, record)| {
+            (name, (record.term.is_none() && last <= record.issued).then_some(Hold::Recent))
+        })
         .collect()
 }
 

@@ -15,6 +15,7 @@ fn name(action: &Action) -> &'static str {
         Action::Keep(..) => "keep",
         Action::Order(_) => "order",
         Action::Revoke(_) => "revoke",
+        Action::Expire(_) => "expire",
         Action::Abandon(_) => "abandon",
     }
 }

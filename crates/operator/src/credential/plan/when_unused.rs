@@ -675,7 +675,7 @@ fn open_revocation(
 
 /// Whether an ExternalSecret that has lost `coffer.dev/retire` still needs its companion.
 pub(crate) fn needs_companion(ledger: &Ledger) -> bool {
-    ledger.records.values().any(|it| it.needs_values() || it.term.is_some())
+    ledger.records.values().any(|it| it.needs_values() || it.term.is_some() && !it.ends_by_expiry())
         || is_unfinished(&ledger.companion.record)
         || !ledger.companion.record.unconfirmed.is_empty()
 }

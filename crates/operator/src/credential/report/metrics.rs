@@ -61,7 +61,7 @@ impl Gauges {
             ),
             held: gauge(
                 "coffer_credential_held",
-                "1 while the replaced credential of a GeneratorState stays valid only because a running process may hold it.",
+                "1 while the replaced credential of a GeneratorState stays valid only because a running process or a copy may hold it.",
             ),
             abandoned: registry.gauge(
                 "coffer_credential_abandoned_timestamp_seconds",

@@ -357,3 +357,19 @@ mod slow {
         assert!(0 < interrupted_changes);
     }
 }
+
+#[tokio::test]
+async fn the_template_can_acknowledge_that_a_hand_made_password_has_no_hidden_copy() {
+    let mut site = Site::with_account(0);
+    site.outside().is_isolated = true;
+    site.start().await;
+    site.pass(300).await;
+    assert_eq!(site.password(), HAND_MADE);
+
+    site.world.api.edit(ES, "ns", NAME, |object| {
+        let annotations = &mut object["spec"]["target"]["template"]["metadata"]["annotations"];
+        annotations["coffer.dev/acknowledged-holders"] = "Cluster/db, Key/token".into();
+    });
+    site.pass(300).await;
+    assert_ne!(site.password(), HAND_MADE, "{}", site.message());
+}

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use coffer_holders::SearchRules;
 use coffer_model::Object;
 use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::rotation::{FORCE_SYNC, PAUSED, RETIRE, ROTATE};
@@ -82,8 +81,7 @@ impl Site {
                 follower.note_states(&self.generator_states());
             }
             let companion = self.secret(COMPANION).as_ref().and_then(Companion::of);
-            if let Some(outcome) = follower.observe(&self.object(), companion.as_ref(), &SearchRules).outcome
-            {
+            if let Some(outcome) = follower.observe(&self.object(), companion.as_ref()).outcome {
                 return outcome;
             }
         }

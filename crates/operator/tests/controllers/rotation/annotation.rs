@@ -32,23 +32,6 @@ async fn an_invalid_annotation_that_is_undone_between_two_refreshes_leaves_no_fa
 }
 
 #[tokio::test]
-async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
-    let mut site = Site::running(leased("24h"), (3600, 36_000)).await;
-    for _ in 0..3 {
-        site.rotate_and_pass(500).await;
-    }
-
-    site.world.api.delete_object(ES, "ns", NAME);
-    site.world.pass_collecting(seconds(500)).await;
-
-    assert_eq!((site.live(), site.world.secret(NAME)), (vec![1, 2, 3, 4], None));
-    assert_eq!(site.outside().renewals, 0);
-    let is_record =
-        |location: &coffer_sim::api::Location| location.plural == STATES || location.name == COMPANION;
-    assert!(!site.world.api.take_requests().iter().any(|it| it.writes() && is_record(&it.location)));
-}
-
-#[tokio::test]
 async fn the_annotation_adopts_the_lease_that_the_target_has() {
     let site = Site::running(leased("24h"), LONG).await;
     site.pass(60).await;

@@ -180,9 +180,7 @@ async fn a_server_that_went_with_its_owner_is_given_up_after_a_week_except_in_an
 
 #[tokio::test]
 async fn a_token_from_before_the_annotation_stays_while_a_store_may_deliver_it() {
-    for (annotated, expected) in
-        [("before", "Ready Rotated"), ("with", "Ready Rotated"), ("after", "Stalled Blocked")]
-    {
+    for annotated in ["before", "with", "after"] {
         let mut site = Site::new(with_password(leased("24h")), (10_000_000, 10_000_000), 0, None);
         site.outside().issues_tokens = true;
         site.start().await;
@@ -202,7 +200,7 @@ async fn a_token_from_before_the_annotation_stays_while_a_store_may_deliver_it()
         }
         site.annotate(RETIRE, WHEN_UNUSED.into());
         site.pass(100).await;
-        assert_eq!((site.live(), &*site.condition()), (vec![1], expected), "{annotated} the store");
+        assert_eq!((site.live(), &*site.condition()), (vec![1], "Ready Rotated"), "{annotated} the store");
 
         for host in ["a", "b"] {
             site.read_from_store(&format!("https://{}@{host}", value(1)));
@@ -213,6 +211,6 @@ async fn a_token_from_before_the_annotation_stays_while_a_store_may_deliver_it()
         // Another secret that the target has had is no part of the token.
         site.read_from_store(&password);
         site.rotate_and_pass(100).await;
-        assert_eq!(site.live().is_empty(), annotated != "after", "only its values show that it has gone");
+        assert!(site.live().is_empty(), "{annotated} the store");
     }
 }

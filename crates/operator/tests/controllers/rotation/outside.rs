@@ -10,9 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_operator::holders::{
-    CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy,
-};
 use coffer_providers::contract::{
     CheckLogin, Generated, Generator, GeneratorCapabilities, GeneratorKind, Inspect, Lifetime, ListSessions,
     OpenSessions, Properties, ProviderContext, ProviderError, Relation, Renew, Revoke, SecretMap, Survey,
@@ -21,6 +18,9 @@ use coffer_providers::contract::{
 use coffer_providers::login::{Outcome, SessionWatch, Sessions};
 use coffer_runtime::api::ObjectKey;
 use coffer_sim::clock::SimClock;
+use coffer_trace::holders::{
+    CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy,
+};
 use coffer_types::time::Clock as _;
 use http::Method;
 use parking_lot::Mutex;
@@ -168,6 +168,8 @@ pub(crate) struct Outside {
     failure: Option<(usize, String)>,
     /// The value in a hand-made copy of the target.
     pub(crate) copy: Option<String>,
+    /// Whether a search cannot see all copies of a hand-made password.
+    pub(crate) is_isolated: bool,
     /// Whether a copy has pods that still use an earlier value. Only [`Inspection::restart_copies`] resets it.
     pub(crate) has_copy_with_stale_pods: bool,
     /// The values whose revocation is no violation although they have holders, as in an emergency.
@@ -633,10 +635,15 @@ impl Holders for Services {
             let is_copied =
                 outside.copy.as_ref().is_some_and(|it| it.as_bytes() == cut_over.password.expose());
             let is_pinned = outside.workloads.iter().any(|it| it.is_pinned && it.running.is_some());
-            [(is_copied, "a copy has it"), (is_pinned, "a workload cannot restart")]
-                .into_iter()
-                .find(|it| it.0)
-                .map(|it| it.1.to_owned())
+            let is_hidden = outside.is_isolated && cut_over.may_be_hidden;
+            [
+                (is_copied, "a copy has it"),
+                (is_hidden, "a copy may be hidden"),
+                (is_pinned, "a workload cannot restart"),
+            ]
+            .into_iter()
+            .find(|it| it.0)
+            .map(|it| it.1.to_owned())
         };
         self.call(SEARCH, find).await.unwrap_or_else(|error| Some(error.to_string()))
     }

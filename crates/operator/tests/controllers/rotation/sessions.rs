@@ -1,7 +1,7 @@
 //! A new session of a replaced login is a holder.
 
 use coffer_model::annotations::rotation::{KEEP_FOR, RETIRE_AFTER};
-use coffer_operator::holders::PodAddress;
+use coffer_trace::holders::PodAddress;
 
 use super::clients::{ADDRESS, HAND_MADE, SESSIONS};
 use super::*;

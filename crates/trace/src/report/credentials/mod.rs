@@ -84,7 +84,7 @@ pub fn credentials<'a>(
         let mut resources = kinds::for_secrets();
         resources.retain(|it| ![kinds::NODES, EVENTS].contains(it));
         let inventory = Inventory::read(client, &*options.clock, namespace, &resources).await;
-        let mut own = OwnSecrets::read(client, namespace, options).await?;
+        let mut own = OwnSecrets::read(client, namespace, &inventory, options).await?;
 
         // Each Secret is reduced as it arrives. Those whose stores will date them wait in `synced`.
         let hasher = RandomState::new();
@@ -100,7 +100,7 @@ pub fn credentials<'a>(
             let key = secret.key();
             let mut outline = secret.outline();
             own.date(&secret, &mut outline);
-            let examined = Examined { records: own.take_records(&key), key, outline, contents };
+            let examined = Examined { records: own.take_records(&secret), key, outline, contents };
             if reads_stores && examined.has_store(&inventory) {
                 synced.push(examined);
             } else {

@@ -15,7 +15,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kube::{Client, Error};
 
-pub use self::shared::Passes;
+pub use self::shared::{PassThread, Passes};
 use self::tracer::Tracer;
 use crate::evaluate::facts::{Trace, Traces};
 use crate::evaluate::judge::Judge;

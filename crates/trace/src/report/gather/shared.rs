@@ -26,14 +26,23 @@ const GATHERING: (Duration, Duration) = (Duration::from_millis(250), Duration::f
 
 type Request = ((ObjectKey, Options), oneshot::Sender<Result<Trace, ApiError>>);
 
-/// Lets concurrent traces share their searches of the cluster (*passes*). It runs one at a time, on a blocking thread,
-/// for all traces that are waiting.
+/// The thread on which a pass runs.
+#[derive(Clone, Copy)]
+pub enum PassThread {
+    /// A blocking thread, so that a large cluster does not delay the program's other work.
+    Own,
+    /// That of the other tasks. A simulated clock advances when those are idle, and would outrun another thread.
+    Shared,
+}
+
+/// Lets concurrent traces share their searches of the cluster (*passes*). It runs one at a time, for all traces that are
+/// waiting.
 #[derive(Clone)]
 pub struct Passes(mpsc::UnboundedSender<Request>);
 
 impl Passes {
     /// Starts the task that runs the passes. It ends when the last clone of the result is dropped.
-    pub fn start(client: Client, clock: Arc<dyn Clock>) -> Self {
+    pub fn start(client: Client, clock: Arc<dyn Clock>, thread: PassThread) -> Self {
         let (sender, mut queue) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             let mut last_duration = Duration::ZERO;
@@ -47,8 +56,11 @@ impl Passes {
 
                 let client = client.clone();
                 let begun = clock.monotonic();
-                _ = tokio::task::spawn_blocking(move || Handle::current().block_on(serve(&client, requests)))
-                    .await;
+                let pass = async move { serve(&client, requests).await };
+                _ = match thread {
+                    PassThread::Own => tokio::task::spawn_blocking(|| Handle::current().block_on(pass)).await,
+                    PassThread::Shared => tokio::spawn(pass).await,
+                };
                 last_duration = clock.monotonic().saturating_sub(begun);
             }
         });

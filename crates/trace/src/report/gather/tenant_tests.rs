@@ -111,6 +111,21 @@ fn is_held(trace: &Trace) -> bool {
 }
 
 #[tokio::test]
+async fn an_isolated_rotation_ends_a_short_hand_made_password_only_after_an_acknowledgement() {
+    let acknowledged = json!({"coffer.dev/acknowledged-holders": "Key/token"});
+    for (password, annotations, holds) in [
+        (OLD, json!({}), true),
+        (OLD, acknowledged, false),
+        ("a-value-of-more-than-20-bytes", json!({}), false),
+    ] {
+        let isolation = Isolation { hand_made: vec![password.to_owned().into()], ..Isolation::new("ns") };
+        let trace = trace(vec![secret("ns", password, CHANGE, annotations)], Some(isolation)).await;
+        let is_held = trace.unchecked_holders.iter().any(|it| it.object == "Key/token" && !it.acknowledged);
+        assert_eq!(is_held, holds, "{password}");
+    }
+}
+
+#[tokio::test]
 async fn a_claim_counts_only_with_permission_a_read_or_the_value() {
     for isolation in [None, Some(Isolation::new("ns"))] {
         for (source, value, holds) in [

@@ -111,7 +111,7 @@ async fn waiting_traces_share_a_pass_and_a_later_one_gets_the_next() {
     });
 
     let clock = Arc::new(SystemClock::new());
-    let passes = Passes::start(Client::new(service, "ns"), clock.clone());
+    let passes = Passes::start(Client::new(service, "ns"), clock.clone(), PassThread::Own);
     let copies = |namespace: &str| {
         let options = Options { value_search: Some(Arc::default()), ..Options::new(clock.clone()) };
         passes.trace(ObjectKey::new(namespace, "db"), options).map(|it| it.ok().map(|it| it.copies.len()))

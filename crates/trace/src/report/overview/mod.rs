@@ -8,7 +8,7 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Scope, Search};
-use coffer_inventory::secret::lifetimes::Companion;
+use coffer_inventory::secret::lifetimes::{Companion, Renewals};
 use coffer_inventory::secret::{Outline, Secret};
 use coffer_inventory::verdict::Verdict;
 use coffer_model::annotations::rotation::COMPANION_TYPE;
@@ -43,7 +43,7 @@ pub fn listing<'a>(
         // loses each one that is seen below. `own` has the rotations and restarts under way for each Secret.
         let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::for_secrets()).await;
         let mut absent = inventory.expected();
-        let mut own = OwnSecrets::read(client, namespace, options).await?;
+        let mut own = OwnSecrets::read(client, namespace, &inventory, options).await?;
 
         // `visit` turns each Secret into a row as it is listed, or into a draft if its row takes further requests to
         // containers. Coffer's own Secrets get no row.
@@ -71,7 +71,7 @@ pub fn listing<'a>(
             // The Secret is not kept, so save what the search for references will need from it: the holders that its
             // metadata implies, such as its owner, and those that a person has acknowledged as harmless.
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
-            let records = own.take_records(&key);
+            let records = own.take_records(&secret);
             from_metadata.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
 
             let draft = Draft::new(secret, outline, records, &inventory, options);
@@ -128,6 +128,7 @@ pub fn listing<'a>(
 #[derive(Default)]
 pub(super) struct OwnSecrets {
     records: BTreeMap<ObjectKey, Records>,
+    renewals: Renewals,
     /// The restart record of each namespace.
     restarts: BTreeMap<String, Record>,
     /// Whether the status of some restarts could not be read.
@@ -135,8 +136,17 @@ pub(super) struct OwnSecrets {
 }
 
 impl OwnSecrets {
-    pub(super) async fn read(client: &Client, namespace: &str, options: &Options) -> Result<Self, Error> {
+    pub(super) async fn read(
+        client: &Client,
+        namespace: &str,
+        inventory: &Inventory,
+        options: &Options,
+    ) -> Result<Self, Error> {
         let mut own = Self::default();
+        let mut entries = inventory.externals.values().flatten().flat_map(|it| &it.source.entries);
+        if entries.any(|it| it.generated) {
+            own.renewals = Renewals::read(client, namespace).await;
+        }
         let mut add_companion = |secret: Secret| {
             if let Some(companion) = Companion::of(&secret) {
                 own.records.entry(companion.target.clone()).or_default().add(&companion, options);
@@ -171,8 +181,10 @@ impl OwnSecrets {
         }
     }
 
-    pub(super) fn take_records(&mut self, secret: &ObjectKey) -> Records {
-        self.records.remove(secret).unwrap_or_default()
+    pub(super) fn take_records(&mut self, secret: &Secret) -> Records {
+        let mut records = self.records.remove(&secret.key()).unwrap_or_default();
+        records.expires = records.expires.into_iter().chain(self.renewals.expiry(secret)).min();
+        records
     }
 }
 

@@ -45,6 +45,7 @@ const CHECKS: &[Check] = &[
     check("references to copies",             Waits,          Pure(references::to_copies)),
     check("old values in containers",         Waits,          Requests(workloads::old_values_in_containers)),
     check("credentials too weak to search",   Waits,          Pure(values::too_weak_to_search)),
+    check("passwords that isolation hides",   Waits,          Pure(values::hidden_by_isolation)),
     check("troubled or force-deleted pods",   Revoke,         Pure(workloads::troubled_or_force_deleted)),
     check("paused Deployments without pods",  Revoke,         Pure(workloads::paused_without_pods)),
     check("a given file with several fields", Revoke,         Pure(values::file_with_several_fields)),

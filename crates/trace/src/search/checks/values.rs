@@ -4,9 +4,11 @@ use coffer_inventory::secret::Subject;
 use coffer_inventory::words::Confidence;
 use coffer_model::ObjectRef;
 use futures::future::BoxFuture;
+use memchr::memmem;
 
 use super::{Context, Found};
 use crate::search::copies::manifests;
+use crate::search::copies::values::searchable::Searchable;
 use crate::search::copies::values::{Needles, replaces_weak};
 use crate::search::holders::{Holds, Match};
 
@@ -35,6 +37,26 @@ pub(super) fn too_weak_to_search(context: &Context<'_>) -> Found {
         usage: "its earlier credential is too short or too plain to search for its copies".to_owned(),
         confidence: Confidence::Certain,
         holds: Holds::Possibly,
+    }))
+}
+
+/// Finds the hand-made passwords that an isolated rotation would end although other namespaces may have unseen copies.
+/// An acknowledgement of any key with the password counts.
+pub(super) fn hidden_by_isolation(context: &Context<'_>) -> Found {
+    let (Some(secret), Some(isolation)) = (&context.subject().secret, &context.options().isolation) else {
+        return Found::default();
+    };
+
+    let short = isolation.hand_made.iter().filter(|it| Searchable::of(it) != Searchable::Always);
+    Found::holders(short.filter_map(|password| {
+        let entries = secret.lifetimes.retained.iter().chain([&secret.data]).flatten();
+        let keys = entries.filter(|(_, value)| memmem::find(value.expose(), password.expose()).is_some());
+        let keys = keys.map(|(key, value)| (ObjectRef::new("Key", "", key), value.len()));
+        let (object, _) = keys.min_by_key(|(key, length)| (!context.acknowledged.covers(key), *length))?;
+        let usage = "its hand-made password is too short, so its copies in other namespaces cannot be found \
+                     from an isolated one; an administrator finds them with coffer trace"
+            .to_owned();
+        Some(Match { object, usage, confidence: Confidence::Certain, holds: Holds::Possibly })
     }))
 }
 

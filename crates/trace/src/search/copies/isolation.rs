@@ -25,6 +25,7 @@ use coffer_inventory::secret::Timeline;
 use coffer_model::ObjectRef;
 use coffer_resolver::stores::WINDOW;
 use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
 
 use super::remote;
 use super::scan::Scan;
@@ -38,12 +39,15 @@ pub struct Isolation {
     pub(crate) namespace: String,
     /// The Secrets that the namespace's records name as copies.
     pub known: Vec<ObjectKey>,
+    /// The hand-made passwords that the rotation ends. One that cannot be compared with the values of other namespaces
+    /// needs an acknowledgement.
+    pub hand_made: Vec<SecretBytes>,
 }
 
 impl Isolation {
     /// Creates the settings for a search on behalf of `namespace`, without any known copies.
     pub fn new(namespace: &str) -> Self {
-        Self { namespace: namespace.to_owned(), known: Vec::new() }
+        Self { namespace: namespace.to_owned(), known: Vec::new(), hand_made: Vec::new() }
     }
 }
 

@@ -47,11 +47,15 @@ use crate::search::options::Options;
 const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
-/// Whether finished pods and Jobs, the earlier revisions that want no pods, and Coffer's internal Secrets are searched.
-/// Others can read their values, but nothing runs with them and nobody can edit them.
+/// Which objects are searched.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Objects {
+pub(crate) enum Objects {
+    /// Only those that give values to running or future pods: Secrets, ConfigMaps and [`kinds::PROGRAMS`].
+    Inputs,
+    /// Also the other built-in kinds that can have a value.
     Active,
+    /// Also finished pods and Jobs, the earlier revisions that want no pods, and Coffer's internal Secrets. Others can
+    /// read their values, but nothing runs with them and nobody can edit them.
     All,
 }
 
@@ -93,7 +97,9 @@ pub(super) async fn each(
     // these maps are filled in time: the CronJob of each Job, and the revision of each paused Deployment.
     let mut cron_jobs = HashMap::new();
     let mut paused = HashMap::new();
-    for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS, kinds::REPLICATION_CONTROLLERS]) {
+    let is_wide = wanted != Objects::Inputs;
+    let revisions = [kinds::REPLICA_SETS, kinds::REPLICATION_CONTROLLERS].into_iter().filter(|_| is_wide);
+    for resource in kinds::PROGRAMS.into_iter().chain(revisions) {
         let mut program = |object: Object| {
             let own = object.reference(resource.kind);
             let revision = &object.metadata.annotations[REVISION];
@@ -105,7 +111,7 @@ pub(super) async fn each(
 
             // Decide under which workload the object is reported, or skip it.
             let workload = match (resource.kind, object.controller()) {
-                _ if has_finished && wanted == Objects::Active => return,
+                _ if has_finished && wanted != Objects::All => return,
                 // A finished pod or Job is reported itself, because its owner's template may no longer have the
                 // value.
                 ("Pod" | "Job", _) if has_finished => {
@@ -127,7 +133,7 @@ pub(super) async fn each(
                 // An earlier revision still wants pods while a rollout is stuck.
                 ("ReplicaSet", owner) if object.spec["replicas"] != 0 => owner.unwrap_or(own),
                 ("ReplicaSet" | "ReplicationController", Some(_))
-                    if object.spec["replicas"] == 0 && wanted == Objects::Active =>
+                    if object.spec["replicas"] == 0 && wanted != Objects::All =>
                 {
                     return;
                 }
@@ -146,7 +152,9 @@ pub(super) async fn each(
     }
 
     // These kinds have neither data nor pods, but a value can be in their annotations or settings.
-    for resource in kinds::ANNOTATED.into_iter().chain(kinds::SCOPES).chain(kinds::STORAGE) {
+    for resource in
+        kinds::ANNOTATED.into_iter().chain(kinds::SCOPES).chain(kinds::STORAGE).filter(|_| is_wide)
+    {
         let mut annotated = |object: Object| {
             let data = literals(&Json::Null, &object.metadata.annotations);
             visit(resource.kind, &named(&object.reference(resource.kind), data), &|| whole(&object));
@@ -252,7 +260,7 @@ impl Scan {
     /// values of each of them, and `readers` collects the pods that read a store themselves.
     pub(crate) async fn read(
         client: &Client,
-        scope: &Scope<'_>,
+        (scope, wanted): (&Scope<'_>, Objects),
         options: &Options,
         needles: &[Needles],
         mut readers: Readers,
@@ -354,7 +362,7 @@ impl Scan {
                 pods.push(pod);
             }
         };
-        let mut searched = each(client, scope, Objects::Active, &mut visit, &mut visit_program).await;
+        let mut searched = each(client, scope, wanted, &mut visit, &mut visit_program).await;
         searched.extend(classes);
 
         // Give each pod the Secrets that its workload is annotated to ignore. That has to wait until now, because some

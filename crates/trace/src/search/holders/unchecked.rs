@@ -11,6 +11,7 @@ use coffer_inventory::secret::Secret;
 use coffer_inventory::words::Confidence;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::names::values;
+use coffer_model::annotations::rotation::ACKNOWLEDGED_HOLDERS;
 use coffer_runtime::api::PODS;
 use serde::Serialize;
 
@@ -19,9 +20,6 @@ use crate::output::waiver::{FORBIDDEN, LIST, Waiver};
 use crate::search::holds;
 use crate::search::options::Options;
 
-/// The annotation of a Secret that lists, separated by commas, the objects that a person says do not need its old
-/// value.
-pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
 /// The most holders that a summary line names.
 const NAMED: usize = 3;
 /// The most reasons that are stated for one holder.
@@ -117,7 +115,8 @@ pub(crate) struct Acknowledged {
 
 impl Acknowledged {
     pub(crate) fn new(options: &Options, namespace: &str, secret: Option<&Secret>) -> Self {
-        let annotation = secret.and_then(|secret| secret.annotation(ANNOTATION)).unwrap_or_default();
+        let annotation =
+            secret.and_then(|secret| secret.annotation(ACKNOWLEDGED_HOLDERS)).unwrap_or_default();
         let annotated = annotation.split(',').filter_map(|item| item.parse().ok());
         let acknowledged = Vec::from_iter(annotated.chain(options.acknowledged.iter().cloned()));
         let deliberate =
@@ -309,7 +308,8 @@ mod tests {
             [(true, "App/x", true), (true, "App/*", false), (true, "*:App/x", false), (false, "App/x", false)]
         {
             options.annotation_passes_old_values = is_rotation;
-            let metadata = serde_json::from_value(serde_json::json!({"annotations": {ANNOTATION: item}}));
+            let metadata =
+                serde_json::from_value(serde_json::json!({"annotations": {ACKNOWLEDGED_HOLDERS: item}}));
             let secret = Secret::of(metadata.unwrap(), coffer_providers::contract::SecretMap::new());
             let object = ObjectRef::new("App.example.com", "ns", "x");
             let found = Match {

@@ -553,7 +553,6 @@ fn time_left(end: Option<Timestamp>, now: Timestamp, prefix: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use coffer_holders::SearchRules;
     use coffer_model::annotations::credentials;
     use coffer_operator::rotation_requests::request::{Companion, Follower};
     use coffer_resolver::spec::ExternalSecret;
@@ -579,8 +578,7 @@ mod tests {
             let companion =
                 Companion { record: serde_json::from_value(record).unwrap(), ..Companion::default() };
 
-            let progress =
-                Follower::of_status(&object, None, true).observe(&object, Some(&companion), &SearchRules);
+            let progress = Follower::of_status(&object, None, true).observe(&object, Some(&companion));
             let notes = Notes { remainder: Some(&progress.remainder), ..Notes::default() };
             let text = report(&progress.rotation, &progress.position, &notes, Timestamp::UNIX_EPOCH);
             assert!(text.contains("from a backup or a clone") && !text.contains("you can revoke"), "{text}");

@@ -14,11 +14,11 @@ use serde_json::Value as Json;
 
 use super::Run;
 use super::error::Error;
-use crate::context::processes::Processes;
 use crate::credential::ledger::record::{self, GENERATOR_STATES, Record};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::{self, Edit, Ledger};
 use crate::credential::observe::pushed::PushedCopies;
+use crate::credential::observe::search::Search;
 use crate::credential::observe::target::has_secret;
 use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
 use crate::credential::report;
@@ -142,14 +142,12 @@ impl Run {
         let ledger = Ledger::of(ledger::records(recorded));
 
         let copies = PushedCopies::read(&self.shared, namespace).await?;
-        let mut processes = Processes::default();
         let mut credentials = BTreeMap::new();
         for (name, record) in &ledger.records {
             if has_leftover && record.leftovers.is_empty() {
                 self.edit(name, &[Edit::SurveyWanted]).await?;
             }
-            credentials
-                .insert(name.clone(), self.observe_slot((&copies, &mut processes), name, record).await?);
+            credentials.insert(name.clone(), self.observe_slot(&copies, name, record).await?);
         }
         let holders = BTreeMap::from_iter(credentials.iter().filter_map(|(name, seen): (&String, &Seen)| {
             Some((name.clone(), seen.holder.clone().filter(Hold::is_of_processes)?))
@@ -173,15 +171,11 @@ impl Run {
     }
 
     /// Finds whether the destination still has the credential of the GeneratorState `name`, and who else may hold it.
-    async fn observe_slot(
-        &self,
-        (copies, processes): (&PushedCopies, &mut Processes),
-        name: &str,
-        record: &Record,
-    ) -> Result<Seen, Error> {
+    async fn observe_slot(&self, copies: &PushedCopies, name: &str, record: &Record) -> Result<Seen, Error> {
         let namespace = &self.owner.namespace;
         let state = ObjectKey::new(namespace, name);
-        let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
+        let destination = record.destination.as_ref().unwrap_or(&self.destination);
+        let secret = destination.secret();
 
         let mut is_delivered = self.is_in_secret(name, record).await? == Some(true);
         if let Some(secret) = secret.filter(|_| !is_delivered) {
@@ -191,11 +185,16 @@ impl Run {
         let is_leaked = ledger::is_leaked(&self.shared, &state, record);
         let readers = self.readers(copies, secret, &record.readers);
         // A rotation has its own search.
-        let holder = match self.reach.is_pods() && !is_delivered {
-            true => readers.holder(&self.shared, (copies, processes), (&state, record), secret).await,
-            false => None,
+        let seen = match readers.holder(copies, (&state, record), secret) {
+            _ if self.reach.is_cluster() || is_delivered => Seen::default(),
+            holder @ Some(_) => Seen { holder, ..Seen::default() },
+            None => {
+                let destination = Some(destination);
+                let search = Search { view: &self.shared, state: &state, record, destination, lost: None };
+                Box::pin(search.run(&readers)).await
+            }
         };
-        Ok(Seen { presence: Presence::delivered_if(is_delivered), is_leaked, holder, ..Seen::default() })
+        Ok(Seen { presence: Presence::delivered_if(is_delivered), is_leaked, ..seen })
     }
 
     /// Waits until the GeneratorState `key` is gone. Fails if its revocation fails or takes too long.

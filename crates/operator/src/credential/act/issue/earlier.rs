@@ -8,12 +8,12 @@ use coffer_runtime::events::Reference;
 use coffer_runtime::lease::within_term;
 
 use super::{Issued, Run};
-use crate::context::processes::Processes;
 use crate::context::schedule;
 use crate::credential::ledger::record::{self, Destination};
 use crate::credential::ledger::{self, Edit, Ledger, Records};
 use crate::credential::observe::pushed::PushedCopies;
 use crate::credential::observe::readers::Readers;
+use crate::credential::observe::search::Search;
 use crate::credential::observe::target::has_secret;
 use crate::credential::plan::previous::IssueFacts;
 use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
@@ -75,20 +75,18 @@ impl Run {
         let recorded_reader_ids = recorded_readers(&earlier);
         let stale_cache_hold = self.shared.caches.require_current().err().map(Hold::Stale);
         let mut readers_by_secret = BTreeMap::new();
-        let mut processes = Processes::default();
         for ReplacedCredentials { issue, ledger, undecided, has_successor } in &mut earlier {
             // For each credential of this generator entry, find its holder and whether the target still has it.
             let mut observations = BTreeMap::new();
             for name in undecided.keys() {
                 let record = &ledger.records[name];
                 let key = ObjectKey::new(&self.owner.namespace, name);
-                let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
+                let destination = record.destination.as_ref().unwrap_or(&self.destination);
+                let secret = destination.secret();
                 let readers = readers_by_secret
                     .entry(secret.map(str::to_owned))
                     .or_insert_with(|| self.readers(copies, secret, &recorded_reader_ids));
-                let holder =
-                    readers.holder(&self.shared, (copies, &mut processes), (&key, record), secret).await;
-                let holder = holder.or(stale_cache_hold.clone());
+                let holder = readers.holder(copies, (&key, record), secret).or(stale_cache_hold.clone());
 
                 // If the entry no longer has a generator, a store can deliver any of its credentials to the target.
                 let is_delivered = match secret.filter(|_| !*has_successor) {
@@ -99,10 +97,25 @@ impl Run {
                 };
 
                 let presence = Presence::delivered_if(is_delivered);
-                observations.insert(
-                    name.clone(),
-                    Seen { presence, holder, readers: Some(readers.ids(Some(record))), ..Seen::default() },
-                );
+                let reader_ids = Some(readers.ids(Some(record)));
+                let mut seen = Seen { presence, holder, readers: reader_ids, ..Seen::default() };
+
+                // The search lists the namespace, so it runs only for a credential that would otherwise end.
+                let observed = [(name.clone(), seen.clone())].into();
+                match self.plan(ledger, Occasion::Delivery(issue), observed).remove(name) {
+                    Some(Action::Order(_)) => {
+                        let destination = Some(destination);
+                        let search =
+                            Search { view: &self.shared, state: &key, record, destination, lost: None };
+                        let found = Box::pin(search.run(readers)).await;
+                        seen.holder = found.holder;
+                        seen.copies = found.copies;
+                    }
+                    // A pod that is starting may still read a lease, so `held` searches for its holders later.
+                    Some(Action::Expire(_)) => seen.holder = Some(Hold::Unsearched),
+                    _ => {}
+                }
+                observations.insert(name.clone(), seen);
             }
 
             // Decide which of them to keep or revoke. Those that have to wait for the caches stay in `undecided`.

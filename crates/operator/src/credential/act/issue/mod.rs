@@ -115,8 +115,7 @@ pub(crate) struct Run {
     kept: BTreeMap<String, (Timestamp, SecretMap)>,
     /// What the destination's annotation records about the `kept` values.
     kept_credentials: BTreeMap<String, Credential>,
-    /// How far the holders of the new credentials will be searched for. Only in a rotation does a lease get a
-    /// GeneratorState.
+    /// How far the holders of the new credentials will be searched for.
     pub(crate) reach: Reach,
     /// The earlier credentials that this run must not retire, because a rotation retires them.
     pub(crate) reserved: Reserved,
@@ -328,6 +327,12 @@ impl Run {
         self.supersede(key);
     }
 
+    /// Whether the values that this generator issues get a Secret of their own. Those of a PushSecret are in no object
+    /// of the namespace, so no search needs them.
+    fn saves_values_of(&self, resolved: &Resolved) -> bool {
+        self.destination != Destination::Stores || self.reach.saves_login_of(resolved)
+    }
+
     /// Makes a complete delivery retire the older credentials of `key`.
     pub(crate) fn supersede(&mut self, key: &str) {
         if self.reach.is_pods() && !self.shared.caches.generator_states.is_empty() {
@@ -509,19 +514,11 @@ impl Run {
         let name_of = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let states_are_enabled = self.shared.settings.generator_state;
 
-        // Decide where a lease is kept. An owner that rotates (`is_cluster`) gets a GeneratorState for it now. For
-        // any other, the annotation entry keeps the lease, and the name that a later GeneratorState would have.
-        match lease.zip(lifetime).filter(|_| state.is_none() && states_are_enabled) {
-            Some((lease, lifetime)) if self.reach.is_cluster() => {
-                let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
-                state = Some(ledger::edited(manifest(&lease), &[Edit::Term(term)]));
-            }
-            Some((lease, _)) => {
-                credential.owner.clone_from(&self.owner.uid);
-                credential.state = name_of(&manifest(&lease));
-                credential.lease = Some(lease);
-            }
-            None => {}
+        // A lease gets a GeneratorState too, through which it is renewed.
+        if let Some((lease, lifetime)) = lease.zip(lifetime).filter(|_| state.is_none() && states_are_enabled)
+        {
+            let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
+            state = Some(ledger::edited(manifest(&lease), &[Edit::Term(term)]));
         }
         credential.fixed = has_fixed_expiry;
         credential.changes = changes;
@@ -539,14 +536,14 @@ impl Run {
         }
     }
 
-    /// Creates the GeneratorState of `issued` unless that is done, and saves its values if the policy needs them.
+    /// Creates the GeneratorState of `issued` unless that is done, and saves its values for the search for copies.
     async fn record(&self, issued: &mut Issued) -> Result<(), ApiError> {
         let wanted = self.shared.settings.generator_state && !issued.recorded;
         let Some(state) = issued.state.as_ref().filter(|_| wanted) else { return Ok(()) };
 
         let api = &self.shared.api;
         let key = ObjectKey::new(&self.owner.namespace, &issued.credential.state);
-        let is_saved = self.reach.saves_values_of(&issued.resolved);
+        let is_saved = self.saves_values_of(&issued.resolved);
         let created = match ledger::create(api, &key, state).await {
             Err(error) if error.is_already_exists() && is_saved => ledger::get(&self.shared, &key).await?,
             Err(error) if error.is_already_exists() => None,

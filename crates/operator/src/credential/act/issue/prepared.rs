@@ -205,7 +205,7 @@ impl Run {
         }
 
         // The operator may have been killed between creating the GeneratorState and saving its values.
-        let needs_saving = !state.confirmed && self.reach.saves_values_of(resolved);
+        let needs_saving = !state.confirmed && self.saves_values_of(resolved);
         if needs_saving && Saved::read(&self.shared.api, &key).await?.is_none() {
             self.save(&key, &state.uid, &secret.data).await?;
         }

@@ -9,6 +9,7 @@ use coffer_model::annotations::rotation::{
     FORCE_SYNC, Generation, HolderName, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
 };
 use coffer_model::rotation_status::{Question, Shortfall, Status};
+use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_types::time::Timestamp;
 
@@ -17,7 +18,7 @@ use super::coverage::Coverage;
 use super::outcome::Outcome;
 use super::pending::Pending;
 use super::receipt;
-use super::remainder::{Before, Remainder, ValueRules};
+use super::remainder::{Before, Remainder};
 use crate::credential::plan::status;
 
 /// The longest pause between two of the operator's searches.
@@ -203,22 +204,22 @@ impl Follower {
         states.iter().filter_map(failure).collect()
     }
 
+    /// The values that the target had before the rotation, as far as they are known.
+    pub fn earlier_values(&self) -> &SecretMap {
+        &self.before.data
+    }
+
     /// Works out how far the request has come. Read `object` before the `companion`, so that the record is no older
     /// than the status that it has to reflect.
     ///
     /// The request is that of a `coffer rotate` command, and the record is the rotation's progress in the companion.
-    pub fn observe(
-        &mut self,
-        object: &ExternalSecret,
-        companion: Option<&Companion>,
-        rules: &dyn ValueRules,
-    ) -> Progress {
+    pub fn observe(&mut self, object: &ExternalSecret, companion: Option<&Companion>) -> Progress {
         // Work out what the rotation has left unchanged or unrevoked (the remainder). A caller that only asks for the
         // status has not seen the values from before, so they come from the companion.
         if let Some(companion) = companion.filter(|_| self.is_status()) {
             self.before.recall(companion);
         }
-        let remainder = companion.and_then(|it| self.remainder(object, it, rules)).unwrap_or_default();
+        let remainder = companion.and_then(|it| self.remainder(object, it)).unwrap_or_default();
 
         // After the removal of `coffer.dev/retire`, the record says `leaving`, and later the companion is deleted.
         let has_left = self.is_leaving && companion.is_none();
@@ -290,12 +291,7 @@ impl Follower {
     }
 
     /// What the current generation has left unchanged or unrevoked. `None` without a generation or a valid spec.
-    fn remainder(
-        &self,
-        object: &ExternalSecret,
-        companion: &Companion,
-        rules: &dyn ValueRules,
-    ) -> Option<Remainder> {
+    fn remainder(&self, object: &ExternalSecret, companion: &Companion) -> Option<Remainder> {
         let previous = companion.record.previous();
         let mut credentials = companion.record.current()?.credentials().unwrap_or_default();
         // The restored values can be from before the spec had its generators.
@@ -304,7 +300,7 @@ impl Follower {
             credentials.entries.extend(undone.unwrap_or_default().entries);
         }
 
-        let remainder = Remainder::new(object, &credentials, &self.before, &companion.values, rules)?;
+        let remainder = Remainder::new(object, &credentials, &self.before, &companion.values)?;
         Some(Remainder {
             has_foreign_credential: previous.iter().any(Generation::has_foreign_credential),
             ..remainder
@@ -458,30 +454,13 @@ fn stuck_or_halted(rotation: &Rotation) -> Outcome {
 mod tests {
     use coffer_model::annotations::rotation::REVOKE;
     use coffer_model::rotation_status::Emergency;
-    use coffer_types::SecretBytes;
     use serde_json::{Value as Json, json};
 
     use super::*;
 
-    struct OnlyPasswords;
-
-    impl ValueRules for OnlyPasswords {
-        fn has_same_credentials(&self, _: &SecretBytes, _: &SecretBytes) -> bool {
-            false
-        }
-
-        fn names_credential(&self, key: &str) -> bool {
-            key == "password"
-        }
-
-        fn is_public(&self, key: &str) -> bool {
-            key != "password"
-        }
-    }
-
     impl Follower {
         fn outcome(&mut self, object: &ExternalSecret, companion: Option<Companion>) -> Option<Outcome> {
-            self.observe(object, companion.as_ref(), &OnlyPasswords).outcome
+            self.observe(object, companion.as_ref()).outcome
         }
     }
 
@@ -539,8 +518,7 @@ mod tests {
             [("False", "verifying", true), ("True", "verifying", false), ("False", "finished", false)]
         {
             let companion = companion(stage, json!([{"number": 2}]));
-            let progress =
-                status(None, false).observe(&object(true, ready), companion.as_ref(), &OnlyPasswords);
+            let progress = status(None, false).observe(&object(true, ready), companion.as_ref());
             assert_eq!(progress.failure.is_some(), is_added, "{ready} {stage}");
         }
     }
@@ -549,11 +527,7 @@ mod tests {
     fn the_end_of_an_earlier_rotation_does_not_end_the_wait() {
         let mut follower = rotation(&[], true);
         for object in [object(false, "True"), object(true, "False")] {
-            let progress = follower.observe(
-                &object,
-                companion("finished", json!([{"number": 1}])).as_ref(),
-                &OnlyPasswords,
-            );
+            let progress = follower.observe(&object, companion("finished", json!([{"number": 1}])).as_ref());
             assert_eq!((progress.position.stage, progress.outcome), (Stage::Issuing, None));
         }
         let synced = object(true, "True");
@@ -694,7 +668,7 @@ mod tests {
             (&paused, companion("finished", rotated), "coffer.dev/paused"),
             (&synced, keeping, "until 1970"),
         ] {
-            let outcome = status(None, false).observe(object, companion.as_ref(), &OnlyPasswords).outcome;
+            let outcome = status(None, false).observe(object, companion.as_ref()).outcome;
             assert!(matches!(&outcome, Some(Outcome::AtRest(it)) if it.contains(expected)), "{outcome:?}");
             let awaited = status(None, true).outcome(object, companion);
             assert!(matches!(awaited, None | Some(Outcome::Undone)), "{awaited:?}");

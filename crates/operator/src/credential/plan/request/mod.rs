@@ -24,7 +24,7 @@ pub use self::coverage::{Coverage, Refusal, refreshable, rotatable};
 pub use self::follower::{Follower, Position, Progress};
 pub use self::outcome::{Completion, Outcome};
 pub use self::pending::Pending;
-pub use self::remainder::{Before, Remainder, ValueRules};
+pub use self::remainder::{Before, Remainder};
 
 /// What `coffer rotate` needs to know of a companion Secret.
 #[derive(Default)]

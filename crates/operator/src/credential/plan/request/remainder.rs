@@ -4,25 +4,16 @@
 
 use std::collections::BTreeSet;
 
+use coffer_inventory::words::names_credential;
 use coffer_model::annotations::credentials::{Credentials, STORES};
 use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_trace::{ReferenceTable, has_same_credentials};
 use coffer_types::SecretBytes;
 use serde::Serialize;
 
 use super::Companion;
 use crate::credential::plan::status::unrevocable_sources;
-
-/// The rules by which the search for holders recognizes a credential. They also say whether a rotation has replaced
-/// one.
-pub trait ValueRules: Sync {
-    /// Whether both values contain credentials, as a URL does, and those are equal.
-    fn has_same_credentials(&self, old: &SecretBytes, new: &SecretBytes) -> bool;
-    /// Whether the name of a key says that its value is a credential.
-    fn names_credential(&self, key: &str) -> bool;
-    /// Whether the name of a key says that its value is no secret, like that of a host.
-    fn is_public(&self, key: &str) -> bool;
-}
 
 /// What a rotation has left unchanged or valid.
 #[derive(Clone, Default, Serialize)]
@@ -77,7 +68,6 @@ impl Remainder {
         credentials: &Credentials,
         before: &Before,
         after: &SecretMap,
-        rules: &dyn ValueRules,
     ) -> Option<Self> {
         let spec = object.spec.as_deref().ok()?;
         let mut not_revoked = unrevocable_sources(spec, credentials);
@@ -93,15 +83,13 @@ impl Remainder {
             let Some(old) = before.data.get(*key).filter(|_| !before.replaced.contains(*key)) else {
                 return false;
             };
-            old == *new
-                || rules.has_same_credentials(old, new)
-                || may_be_resalted && is_salted(spec, key, new)
+            old == *new || has_same_credentials(old, new) || may_be_resalted && is_salted(spec, key, new)
         };
         let unchanged_keys = Vec::from_iter(after.iter().filter(is_unchanged).map(|(key, _)| key.clone()));
 
-        let is_doubtful =
-            only_reads && lacks_new_credential(spec, (&before.data, after), &unchanged_keys, rules);
-        let is_replaced = |key: &&String| !unchanged_keys.contains(key) && !rules.is_public(key);
+        let is_doubtful = only_reads && lacks_new_credential(spec, (&before.data, after), &unchanged_keys);
+        let is_replaced =
+            |key: &&String| !unchanged_keys.contains(key) && !ReferenceTable::built_in().is_public(key);
         let replaced_keys = before.data.keys().filter(is_replaced).cloned().collect();
         Some(Self { not_revoked, unchanged_keys, replaced_keys, is_doubtful, has_foreign_credential: false })
     }
@@ -112,10 +100,9 @@ fn lacks_new_credential(
     spec: &Spec,
     (before, after): (&SecretMap, &SecretMap),
     unchanged_keys: &[String],
-    rules: &dyn ValueRules,
 ) -> bool {
     let is_credential = |(key, value): (&String, &SecretBytes)| {
-        rules.names_credential(key) || rules.has_same_credentials(value, value) || is_salted(spec, key, value)
+        names_credential(key) || has_same_credentials(value, value) || is_salted(spec, key, value)
     };
     let remaining = before.iter().filter(|(key, _)| after.contains_key(*key));
     let (kept, replaced): (Vec<_>, Vec<_>) = remaining.partition(|(key, _)| unchanged_keys.contains(key));
@@ -123,7 +110,8 @@ fn lacks_new_credential(
         return false;
     }
 
-    let only_public_keys_changed = !kept.is_empty() && replaced.iter().all(|(key, _)| rules.is_public(key));
+    let only_public_keys_changed =
+        !kept.is_empty() && replaced.iter().all(|(key, _)| ReferenceTable::built_in().is_public(key));
     only_public_keys_changed || before.iter().any(is_credential)
 }
 
@@ -138,6 +126,69 @@ fn is_salted(spec: &Spec, key: &str, value: &SecretBytes) -> bool {
         None => {
             !template.template_from.is_empty()
                 && value.expose().windows(4).any(|it| matches!(it, b"$2a$" | b"$2b$" | b"$2y$"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn another_host_or_salt_is_no_new_credential() {
+        let url = "pg://app:{{ .password }}@{{ .host }}";
+        let hash = "{{ bcrypt .password }}";
+        for (template, old, new, version, is_doubtful) in [
+            (url, "pg://app:one@a", "pg://app:one@b", "2", true),
+            (url, "pg://app:one@a", "pg://app:two@a", "2", false),
+            (hash, "$2a$one", "$2a$two", "1", true),
+            (hash, "$2a$one", "$2a$two", "2", false),
+            ("{{ .password }}", "one", "two", "1", false),
+        ] {
+            let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}],
+                "target": {"template": {"data": {"k": template}}}});
+            let mut object =
+                ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
+            object.source_versions = Some(version.to_owned());
+            let data = |value: &str| {
+                SecretMap::from(["k", "host"].map(|key| (key.to_owned(), value.as_bytes().to_vec().into())))
+            };
+            let before = Before { data: data(old), versions: Some("1".to_owned()), ..Before::default() };
+            let remainder = Remainder::new(&object, &Credentials::default(), &before, &data(new)).unwrap();
+            assert_eq!(remainder.is_doubtful, is_doubtful, "{new} {version}");
+        }
+    }
+
+    #[test]
+    fn another_salt_from_template_from_is_no_new_password() {
+        let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}],
+            "target": {"template": {"templateFrom": [{"literal": "auth: {{ htpasswd .user .password }}"}]}}});
+        let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
+        let data = |value: &str| SecretMap::from([("auth".to_owned(), value.as_bytes().to_vec().into())]);
+        let before = Before { data: data("app:$2a$one"), versions: None, ..Before::default() };
+        assert!(
+            Remainder::new(&object, &Credentials::default(), &before, &data("app:$2a$two"))
+                .unwrap()
+                .is_doubtful
+        );
+    }
+
+    #[test]
+    fn a_mistyped_key_or_a_new_note_is_no_new_password() {
+        let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
+        let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
+        let old = SecretMap::from(
+            ["password", "note", "token"].map(|key| (key.to_owned(), b"old".to_vec().into())),
+        );
+        for (key, is_doubtful) in [("pasword", true), ("note", true), ("password", false)] {
+            let before = Before { data: old.clone(), versions: None, ..Before::default() };
+            let mut new = old.clone();
+            new.insert(key.to_owned(), b"new".to_vec().into());
+            new.remove("token");
+            let remainder = Remainder::new(&object, &Credentials::default(), &before, &new).unwrap();
+            assert_eq!(remainder.is_doubtful, is_doubtful, "{key}");
         }
     }
 }

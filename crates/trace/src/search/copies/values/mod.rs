@@ -16,6 +16,7 @@
 mod index;
 mod moves;
 mod needles;
+pub(crate) mod searchable;
 pub(crate) mod sieve;
 pub(crate) mod whole;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_trace::Outlook;
+use crate::Outlook;
 
 /// The time after which an obstacle that might have passed by itself needs a person.
 const LASTING: Duration = Duration::from_secs(120);
@@ -10,17 +10,17 @@ const LASTING: Duration = Duration::from_secs(120);
 /// Since when, by the monotonic clock, a rotation's search or restart has been blocked by something that is not known
 /// to end by itself.
 #[derive(Default)]
-pub(crate) struct Trouble(Option<Duration>);
+pub(super) struct Trouble(Option<Duration>);
 
 impl Trouble {
     /// Notes the `outlook` of the latest search or restart, and returns whether the rotation needs a person by `now`.
-    pub(crate) fn is_stuck(&mut self, outlook: Outlook, now: Duration) -> bool {
+    pub(super) fn is_stuck(&mut self, outlook: Outlook, now: Duration) -> bool {
         self.0 = self.0.or(Some(now)).filter(|_| outlook != Outlook::Passing);
         outlook == Outlook::NeedsPerson || self.0.is_some_and(|since| since + LASTING <= now)
     }
 
     /// Subtracts `time` from how long the present obstacle has lasted.
-    pub(crate) fn excuse(&mut self, time: Duration) {
+    pub(super) fn excuse(&mut self, time: Duration) {
         self.0 = self.0.map(|since| since + time);
     }
 }

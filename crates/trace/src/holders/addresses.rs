@@ -2,16 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use coffer_operator::holders::PodAddress;
-use coffer_runtime::api::{ApiError, ObjectKey};
+use super::PodAddress;
+use coffer_inventory::input::InputKind;
+use coffer_inventory::kinds::{JOBS, REPLICA_SETS};
+use coffer_inventory::object::Object;
+use coffer_inventory::pod::Pod;
+use coffer_inventory::workload::listing::{for_each, listed_controller};
+use coffer_model::json::items;
+use coffer_runtime::api::{ApiError, ObjectKey, PODS};
 use kube::Client;
+use serde::Deserialize as _;
 use serde_json::Value as Json;
 
-use crate::workloads::{JOBS, PODS, REPLICA_SETS, for_each, listed_controller};
-
-/// The addresses of the live pods in the namespace of `secret`, each with its workload as [`crate::workloads`]
+/// The addresses of the live pods in the namespace of `secret`, each with its workload as [`super::Holders::workloads`]
 /// lists it.
-pub(crate) async fn pod_addresses(client: &Client, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
+pub(super) async fn pod_addresses(client: &Client, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
     let namespace = &secret.namespace;
     let mut controllers = BTreeMap::new();
     for resource in [&REPLICA_SETS, &JOBS] {
@@ -47,33 +52,22 @@ fn addresses_of(pod: &Json, secret: &str, controllers: &BTreeMap<String, String>
     let owner = listed_controller(pod).unwrap_or_else(|| format!("Pod/{}", name(pod)));
     let workload = controllers.get(&owner).unwrap_or(&owner);
     let created = pod["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
-    let consumer_since = created.filter(|_| names_secret(&pod["spec"], secret));
+    let consumer_since = created.filter(|_| reads_secret(pod, secret));
 
     let with_address = |address: &str| {
         let mut found = PodAddress::new(address.to_owned(), name(pod).to_owned(), workload.clone());
         found.consumer_since = consumer_since;
         found
     };
-    items(&pod["status"]["podIPs"]).filter_map(|it| it["ip"].as_str()).map(with_address).collect()
+    items(&pod["status"]["podIPs"]).iter().filter_map(|it| it["ip"].as_str()).map(with_address).collect()
 }
 
-fn items(list: &Json) -> impl Iterator<Item = &Json> {
-    list.as_array().into_iter().flatten()
-}
-
-/// Whether a variable or a volume of the pod `spec` is from `secret`.
-fn names_secret(spec: &Json, secret: &str) -> bool {
-    let has_variable = |container: &Json| {
-        items(&container["env"]).any(|it| it["valueFrom"]["secretKeyRef"]["name"] == secret)
-            || items(&container["envFrom"]).any(|it| it["secretRef"]["name"] == secret)
-    };
-    let has_files = |volume: &Json| {
-        volume["secret"]["secretName"] == secret
-            || items(&volume["projected"]["sources"]).any(|it| it["secret"]["name"] == secret)
-    };
-
-    let mut containers = items(&spec["containers"]).chain(items(&spec["initContainers"]));
-    containers.any(has_variable) || items(&spec["volumes"]).any(has_files)
+/// Whether a variable or a volume of `pod` is from `secret`.
+fn reads_secret(pod: &Json, secret: &str) -> bool {
+    Object::deserialize(pod).is_ok_and(|object| {
+        let pod = Pod::new(&object, &[InputKind::Secret]);
+        pod.uses_of(InputKind::Secret, secret).iter().any(|it| it.is_read_by_container())
+    })
 }
 
 #[cfg(test)]

@@ -2,26 +2,26 @@
 
 use std::ops::RangeInclusive;
 
+use super::StaleCopy;
+use crate::{Finding, FindingKind, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 use coffer_model::ObjectRef;
-use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
-use coffer_trace::{Finding, FindingKind, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 use coffer_types::terminal::printable;
 
 /// The findings that keep a rotation from revoking the earlier values.
-pub(crate) fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {
+pub(super) fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {
     trace.findings.iter().filter(|it| it.holds_revocation())
 }
 
 /// Whether a finding about `copy` holds the rotation.
-pub(crate) fn is_held_by(trace: &Trace, copy: &ObjectRef) -> bool {
+pub(super) fn is_held_by(trace: &Trace, copy: &ObjectRef) -> bool {
     holds(trace).filter_map(Finding::copy).any(|it| it.object == *copy)
 }
 
 /// The message of the finding that blocks a revocation and is least likely to end by itself, with that prospect.
 /// `may_render` says that a deployment tool may still write the new value into other objects, so that findings in those
 /// are expected to end.
-pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlook)> {
+pub(super) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlook)> {
     let outlook =
         |it: &Finding| if may_render && it.part == Part::Elsewhere { Outlook::Passing } else { it.outlook };
     let worst = holds(trace).rev().max_by_key(|it| (outlook(it), it.severity == Severity::Problem))?;
@@ -30,7 +30,7 @@ pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlo
 }
 
 /// The message of `finding`, with the way to stop waiting for it if there is one.
-pub(crate) fn with_advice(finding: &Finding, trace: &Trace) -> String {
+pub(super) fn with_advice(finding: &Finding, trace: &Trace) -> String {
     let message = &finding.message;
     printable(&match &finding.waiver {
         Some(waiver) => format!("{message}; {}", advice(waiver, trace)),
@@ -64,8 +64,8 @@ pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
 }
 
 /// The ranges of Unix times in which the remaining holders have read their values, or `None` if one cannot be
-/// dated. See [`coffer_operator::holders::Inspection::stale_reads`].
-pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
+/// dated. See [`super::Inspection::stale_reads`].
+pub(super) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
     let mut reads = trace.stale_reads.clone()?;
     for finding in holds(trace) {
         // A failed list and an unhealthy pod have another outlook.
@@ -80,8 +80,8 @@ pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
 }
 
 /// The other Secrets that hold the rotation, and that lack or have received its new value. See
-/// [`coffer_operator::holders::Inspection::stale_copies`].
-pub(crate) fn stale_copies(trace: &Trace) -> Vec<StaleCopy> {
+/// [`super::Inspection::stale_copies`].
+pub(super) fn stale_copies(trace: &Trace) -> Vec<StaleCopy> {
     let own = ObjectKey::new(&trace.namespace, &trace.name);
     let stale = |copy: &TracedCopy| {
         let key = ObjectKey::new(copy.object.namespace.as_deref()?, &copy.object.name);
@@ -98,8 +98,7 @@ mod tests {
     use super::*;
 
     fn held_by(findings: &[(Part, Outlook)]) -> Trace {
-        let mut trace = Trace::default();
-        trace.stale_reads = Some(vec![5..=6]);
+        let mut trace = Trace { stale_reads: Some(vec![5..=6]), ..Trace::default() };
         for &(part, outlook) in findings {
             trace.findings.push(Finding { severity: Severity::Problem, part, outlook, ..Finding::default() });
         }

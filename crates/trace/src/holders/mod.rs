@@ -1,19 +1,23 @@
-//! Finds and restarts the holders of a credential. The operator restarts nothing itself, and trace revokes nothing.
+//! Answers who still has a value that a Secret has replaced.
 //!
-//! `findings` says what a trace means for a rotation, `search` repeats the traces, and `restarts` restarts the
-//! consumers of the Secret and of its copies.
+//! | Scope | Used | Searches | Modules |
+//! |---|---|---|---|
+//! | the cluster | by a rotation | all that a trace does, and restarts the holders | `search`, `findings`, `hidden`, `cut_over`, `restarts` |
+//! | one namespace | by any other revocation | its objects by value; the operator adds the processes and the mirrors that it knows | `nearby` |
+//!
+//! `forecast` runs the first for a command. This module revokes nothing.
 
 mod addresses;
 mod cut_over;
 mod findings;
+pub mod forecast;
 mod hidden;
-mod names;
+mod inquiry;
+pub mod names;
+pub mod nearby;
 mod restarts;
 mod search;
-mod server;
 mod trouble;
-mod values;
-mod workloads;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -21,31 +25,26 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_inventory::consumers::settings::FileReads;
+use coffer_inventory::workload::listing::workloads;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
-use coffer_operator::holders::{
-    CutOver, Holders, Inquiry, Inspection, PodAddress, RestartListener, Rollout, Sighting, StaleCopy,
-};
 use coffer_resolver::TrustedNamespaces;
-use coffer_restart::{Request, SharedReadings};
+use coffer_restart::{Request, RestartListener, SharedReadings};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_trace::gather::{self, Passes};
-use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch};
 use coffer_types::time::Clock;
 use kube::Client;
 
 pub use self::cut_over::Obstacle;
 pub use self::findings::failed_lists;
 use self::hidden::Hidden;
-pub use self::names::{hidden_holders, holders};
+pub use self::inquiry::{CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy};
 use self::restarts::Restarts;
 use self::search::Search;
-pub use self::server::server_workloads;
-pub use self::values::SearchRules;
-pub use self::workloads::workloads;
+use crate::gather::{self, PassThread, Passes};
+use crate::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch};
 
-/// Implements the operator's [`Holders`] with the traces and restarts of `coffer-trace`.
+/// Searches a cluster for the holders of rotated values, and restarts them.
 #[derive(Clone)]
-pub struct Tracer {
+pub struct HolderSearch {
     client: Client,
     clock: Arc<dyn Clock>,
     passes: Passes,
@@ -65,11 +64,16 @@ pub struct Tracer {
     pub request: Request,
 }
 
-impl Tracer {
-    /// Creates a tracer with the default settings. It starts a task that ends when the last clone is dropped.
+impl HolderSearch {
+    /// Creates a search with the default settings. It starts a task that ends when the last clone is dropped.
     pub fn new(client: Client, clock: Arc<dyn Clock>) -> Self {
+        Self::on(PassThread::Own, client, clock)
+    }
+
+    /// Like [`Self::new`], with the searches of the cluster on this `thread`.
+    pub fn on(thread: PassThread, client: Client, clock: Arc<dyn Clock>) -> Self {
         Self {
-            passes: Passes::start(client.clone(), clock.clone()),
+            passes: Passes::start(client.clone(), clock.clone(), thread),
             readings: SharedReadings::default(),
             hidden: Hidden::default(),
             kubelet_sync_period: Options::new(clock.clone()).kubelet_sync_period,
@@ -91,7 +95,7 @@ impl Tracer {
         options
     }
 
-    /// The options for a trace with this tracer's settings. They have no copies from earlier traces.
+    /// The options for a trace with these settings. They have no copies from earlier traces.
     fn options(&self) -> Options {
         let mut options = Options::new(self.clock.clone());
         options.kubelet_sync_period = self.kubelet_sync_period;
@@ -127,7 +131,7 @@ fn file_reads(rereads_files: bool) -> FileReads {
 }
 
 #[async_trait]
-impl Holders for Tracer {
+impl Holders for HolderSearch {
     async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String> {
         self.obstacle(cut_over).await.map(|(Obstacle::Holder(why) | Obstacle::Doubt(why))| why)
     }

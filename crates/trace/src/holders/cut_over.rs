@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use coffer_operator::holders::CutOver;
+use super::CutOver;
+use crate::{CopiedValue, Finding, Outlook, Part, Trace, ValueSearch};
 use coffer_runtime::api::SECRETS;
-use coffer_trace::{CopiedValue, Finding, Outlook, Part, Trace, ValueSearch};
 use coffer_types::terminal::printable;
 
-use crate::{Tracer, findings, searching};
+use super::{HolderSearch, findings, searching};
 
 /// Why a password cannot end now.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -19,10 +19,10 @@ pub enum Obstacle {
     Doubt(String),
 }
 
-impl Tracer {
+impl HolderSearch {
     /// Finds a holder of the password that would not get a new one, or else a doubt about one.
     pub async fn obstacle(&self, cut_over: &CutOver) -> Option<Obstacle> {
-        let CutOver { secret, keys, password, rereads_files } = cut_over;
+        let CutOver { secret, keys, password, may_be_hidden, rereads_files } = cut_over;
         let mut options = searching(self.options_in(&secret.namespace), &secret.name, *rereads_files);
         let restarts = options.for_restarts();
         match coffer_restart::obstacle_to_cut_over(&self.client, &restarts, (secret, keys), *rereads_files)
@@ -34,6 +34,9 @@ impl Tracer {
         }
 
         options.value_search = Some(Arc::new(ValueSearch::new(Vec::new()).ending(vec![password.clone()])));
+        if let Some(isolation) = options.isolation.as_mut().filter(|_| *may_be_hidden) {
+            isolation.hand_made.push(password.clone());
+        }
         let trace = match self.passes.trace(secret.clone(), options).await {
             Ok(trace) => trace,
             Err(error) => {
@@ -64,7 +67,7 @@ fn describe(finding: &Finding, trace: &Trace) -> Option<Obstacle> {
         && object.namespace.as_ref() == Some(&trace.namespace);
 
     (copy.lacks_value && !is_own && !copy.is_declared).then(|| {
-        let name = crate::names::name(object, &trace.namespace);
+        let name = super::names::name(object, &trace.namespace);
         Obstacle::Holder(format!(
             "{name} has a copy that nothing updates. Make it read the Secret, or remove the password from it"
         ))

@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use coffer_inventory::verdict::Verdict;
-use coffer_model::ObjectRef;
-use coffer_model::annotations::rotation::Rotation;
-use coffer_operator::holders::{Inquiry, Sighting, StaleCopy};
-use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
-use coffer_trace::{
+use super::{Inquiry, Sighting, StaleCopy};
+use crate::{
     Acknowledgement, CopiedValue, Finding, HiddenCopies, Options, Outlook, Part, Severity, Trace,
     ValueSearch, gather,
 };
+use coffer_inventory::verdict::Verdict;
+use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation::Rotation;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::terminal::printable;
 use coffer_types::time::{SignedDuration, Timestamp};
 
-use crate::trouble::Trouble;
-use crate::{Tracer, findings, hidden, names, searching};
+use super::trouble::Trouble;
+use super::{HolderSearch, findings, hidden, names, searching};
 
 /// How long a deployment tool may take to write a new value into the objects that it generates, before the rotation
 /// counts as stuck.
 const RENDERING: SignedDuration = SignedDuration::from_hours(1);
 
 /// The search for one rotation's holders, with what its earlier runs have found.
-pub(crate) struct Search {
-    tracer: Tracer,
+pub(super) struct Search {
+    holders: HolderSearch,
     secret: ObjectKey,
     since: Timestamp,
     /// The options of each trace. They cache the copies that earlier traces have found.
@@ -33,16 +33,16 @@ pub(crate) struct Search {
     /// Further copies of the Secret whose pods have to be checked: a renamed target, and those that an earlier operator
     /// process has found.
     known: Vec<ObjectRef>,
-    pub(crate) stale_reads: Option<Vec<RangeInclusive<i64>>>,
+    pub(super) stale_reads: Option<Vec<RangeInclusive<i64>>>,
     /// The stale copies that the last successful trace has found.
-    pub(crate) stale_copies: Vec<StaleCopy>,
-    pub(crate) trouble: Trouble,
+    pub(super) stale_copies: Vec<StaleCopy>,
+    pub(super) trouble: Trouble,
 }
 
 impl Search {
-    pub(crate) fn new(tracer: Tracer, inquiry: Inquiry) -> Self {
+    pub(super) fn new(holders: HolderSearch, inquiry: Inquiry) -> Self {
         let mut options = searching(
-            tracer.options_in(&inquiry.secret.namespace),
+            holders.options_in(&inquiry.secret.namespace),
             &inquiry.secret.name,
             inquiry.rereads_files,
         );
@@ -58,11 +58,12 @@ impl Search {
 
         let known = inquiry.known.iter().filter_map(|it| names::decode(it, &inquiry.secret.namespace));
         if let Some(isolation) = &mut options.isolation {
+            isolation.hand_made = inquiry.hand_made;
             let secrets = known.clone().filter(|it| it.kind == SECRETS.kind);
             isolation.known = secrets.filter_map(|it| Some(ObjectKey::new(it.namespace?, it.name))).collect();
         }
         Self {
-            tracer,
+            holders,
             known: known.filter(|it| names::input(it).is_some()).collect(),
             secret: inquiry.secret,
             since: inquiry.since,
@@ -74,9 +75,9 @@ impl Search {
     }
 
     /// Traces the Secret once, and reports who may still hold its earlier values.
-    pub(crate) async fn run(&mut self) -> Sighting {
+    pub(super) async fn run(&mut self) -> Sighting {
         self.stale_reads = None;
-        let trace = match self.tracer.passes.trace(self.secret.clone(), self.options.clone()).await {
+        let trace = match self.holders.passes.trace(self.secret.clone(), self.options.clone()).await {
             Ok(trace) => trace,
             Err(error) => {
                 let obstacle = format!("the holders are unknown: {}", error.message);
@@ -86,12 +87,12 @@ impl Search {
         // The trace evaluates the copies that it lists, and knows their acknowledgements.
         self.known.retain(|known| trace.copies.iter().all(|it| it.traced.object != *known));
         self.stale_copies = findings::stale_copies(&trace);
-        let hidden = self.tracer.hidden.note(&trace);
+        let hidden = self.holders.hidden.note(&trace);
 
         // The deployment tool's time counts from the start of the rotation, so a further generation does not extend
         // it.
         let start = trace.rotations.iter().filter_map(Rotation::started).min().unwrap_or(self.since);
-        let may_render = trace.is_rendered && self.tracer.clock.now().duration_since(start) < RENDERING;
+        let may_render = trace.is_rendered && self.holders.clock.now().duration_since(start) < RENDERING;
         if let Some((obstacle, outlook)) = findings::obstacle(&trace, may_render) {
             let reads = findings::stale_reads(&trace);
             if reads.is_some() && self.unlisted_copy(&hidden).await.is_none() {
@@ -118,7 +119,7 @@ impl Search {
         // The copies come first: the record keeps only the first names, and no later search would find a deleted
         // copy again.
         let names = copies.iter().cloned().chain(others).collect();
-        match self.trouble.is_stuck(outlook, self.tracer.clock.monotonic()) {
+        match self.trouble.is_stuck(outlook, self.holders.clock.monotonic()) {
             true => Sighting::Stuck { obstacle, names },
             false => Sighting::Holders { obstacle, names },
         }
@@ -136,7 +137,7 @@ impl Search {
             if self.stale_pod(copy).await.is_some() {
                 return Some(hidden::obstacle(&self.secret, CopiedValue::Current));
             }
-            self.tracer.hidden.forget(&self.secret, copy);
+            self.holders.hidden.forget(&self.secret, copy);
         }
         None
     }
@@ -155,7 +156,7 @@ impl Search {
 
     /// Traces `copy`, and returns the first finding about its pods or workloads, or the error.
     async fn stale_pod(&self, copy: &ObjectRef) -> Option<String> {
-        let mut options = self.tracer.options_in(&self.secret.namespace);
+        let mut options = self.holders.options_in(&self.secret.namespace);
         options.file_reads = self.options.file_reads;
         options.follow_copies = true;
         options.awaited = vec![copy.name.clone()];
@@ -163,7 +164,7 @@ impl Search {
         let is_of_pods =
             |it: &Finding| it.severity != Severity::Warning && matches!(it.part, Part::Workload | Part::Pod);
         let namespace = copy.namespace.as_deref()?;
-        match gather::report_on(&self.tracer.client, namespace, &[names::input(copy)?], &options).await {
+        match gather::report_on(&self.holders.client, namespace, &[names::input(copy)?], &options).await {
             Ok(traces) => {
                 traces.items.into_iter().flat_map(|it| it.findings).find(is_of_pods).map(|it| it.message)
             }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::Trace;
 use coffer_inventory::input::{Input, InputKind, is_name};
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
-use coffer_trace::Trace;
 use coffer_types::terminal::printable;
 
 /// The sorted names of the workloads and copies in `trace` whose verdict `counts` accepts, and of the
@@ -21,18 +21,18 @@ pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
 }
 
 /// The names of the copies that an isolated `trace` hides. They are only for a caller who could list them.
-pub fn hidden_holders(trace: &Trace) -> impl Iterator<Item = String> {
+pub(super) fn hidden_holders(trace: &Trace) -> impl Iterator<Item = String> {
     trace.hidden_copies.keys().map(|it| name(it, &trace.namespace))
 }
 
 /// The Secrets and ConfigMaps that `trace` has found to be copies, and whose verdict `counts` accepts.
-pub(crate) fn copies(trace: &Trace, counts: fn(Verdict) -> bool) -> impl Iterator<Item = &ObjectRef> {
+pub(super) fn copies(trace: &Trace, counts: fn(Verdict) -> bool) -> impl Iterator<Item = &ObjectRef> {
     let chosen = trace.copies.iter().filter(move |it| counts(it.verdict));
     chosen.map(|it| &it.traced.object).filter(|it| input(it).is_some())
 }
 
 /// `object` as an input of pods, or `None` if it is neither a Secret nor a ConfigMap.
-pub(crate) fn input(object: &ObjectRef) -> Option<Input> {
+pub fn input(object: &ObjectRef) -> Option<Input> {
     let kind =
         [InputKind::Secret, InputKind::ConfigMap].into_iter().find(|it| it.to_string() == object.kind)?;
     Some(Input::new(kind, &object.name))
@@ -40,12 +40,12 @@ pub(crate) fn input(object: &ObjectRef) -> Option<Input> {
 
 /// Formats `object` as `KIND/NAME` for a rotation's record, preceded by `NAMESPACE:` unless it is in the namespace
 /// `home`.
-pub(crate) fn name(object: &ObjectRef, home: &str) -> String {
+pub fn name(object: &ObjectRef, home: &str) -> String {
     qualified(&object.to_string(), object.namespace.as_deref().unwrap_or_default(), home)
 }
 
 /// Parses a `name` from a record of the namespace `home`. It is the inverse of [`name`].
-pub(crate) fn decode(name: &str, home: &str) -> Option<ObjectRef> {
+pub fn decode(name: &str, home: &str) -> Option<ObjectRef> {
     let (start, name) = name.split_once('/')?;
     let (namespace, kind) = start.split_once(':').unwrap_or((home, start));
     // A tenant can edit a record, and both parts go into a URL.

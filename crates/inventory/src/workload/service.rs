@@ -1,13 +1,12 @@
 //! Finds the workloads behind the Service that a login check names.
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{ApiError, Resource};
+use coffer_runtime::api::ApiError;
 use kube::Client;
 use serde_json::Value as Json;
 
-use crate::workloads::{for_each, workloads};
-
-const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
+use super::listing::{for_each, workloads};
+use crate::kinds::SERVICES;
 
 /// The workloads of `namespace` whose pods serve `host`. There are none unless that is a Service of the namespace.
 pub async fn server_workloads(client: &Client, namespace: &str, host: &str) -> Result<Vec<Json>, ApiError> {
@@ -28,7 +27,8 @@ pub async fn server_workloads(client: &Client, namespace: &str, host: &str) -> R
     Ok(all)
 }
 
-pub(crate) fn reference(workload: &Json, namespace: &str) -> ObjectRef {
+/// The reference to one of the [`server_workloads`] of `namespace`.
+pub fn reference(workload: &Json, namespace: &str) -> ObjectRef {
     let [kind, name] =
         [&workload["kind"], &workload["metadata"]["name"]].map(|it| it.as_str().unwrap_or_default());
     ObjectRef::new(kind, namespace, name)

@@ -2,28 +2,29 @@
 
 use std::collections::HashMap;
 
+use super::{Inquiry, Rollout};
+use crate::{Options, Outlook};
 use coffer_inventory::input::{Input, InputKind};
-use coffer_operator::holders::{Inquiry, Rollout};
+use coffer_inventory::workload::service;
 use coffer_restart::{Action, Reports, Request, Step};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_trace::{Options, Outlook};
 use coffer_types::terminal::printable;
 use futures::future::join_all;
 use kube::Client;
 
-use crate::trouble::Trouble;
-use crate::{Tracer, server};
+use super::HolderSearch;
+use super::trouble::Trouble;
 
 /// The number of failed workloads that the rollout of an urgent rotation skips. If more fail, the cause is taken to be
 /// the new value.
 const URGENT_TOLERANCE: usize = 2;
 
 /// Restarts the consumers of one rotation's Secret and of its copies.
-pub(crate) struct Restarts {
+pub(super) struct Restarts {
     client: Client,
     secret: ObjectKey,
-    pub(crate) copies: Vec<ObjectKey>,
-    pub(crate) options: Options,
+    pub(super) copies: Vec<ObjectKey>,
+    pub(super) options: Options,
     /// The settings of each rollout. The namespace and the Secret are filled in for each one.
     request: Request,
     /// The number of failed workloads that a rollout skips.
@@ -35,7 +36,7 @@ pub(crate) struct Restarts {
     awaited_server: Option<String>,
     trouble: Trouble,
     /// The workload that has failed in the last run.
-    pub(crate) failed_workload: Option<String>,
+    pub(super) failed_workload: Option<String>,
 }
 
 /// The result of restarting the consumers of one Secret.
@@ -58,12 +59,12 @@ impl Attempt {
 }
 
 impl Restarts {
-    pub(crate) fn new(
-        Tracer { client, clock, kubelet_sync_period, readings, mut request, .. }: Tracer,
+    pub(super) fn new(
+        HolderSearch { client, clock, kubelet_sync_period, readings, mut request, .. }: HolderSearch,
         inquiry: &Inquiry,
     ) -> Self {
         let mut options = Options::new(clock);
-        options.file_reads = crate::file_reads(inquiry.rereads_files);
+        options.file_reads = super::file_reads(inquiry.rereads_files);
         options.kubelet_sync_period = kubelet_sync_period;
         options.restart_readings = readings;
         options.rotation_start = Some(inquiry.since);
@@ -90,7 +91,7 @@ impl Restarts {
     }
 
     /// Restarts the consumers of the Secret and then those of each copy, and returns the worst result.
-    pub(crate) async fn run(&mut self, progress: &mut (dyn FnMut(&str) + Send)) -> Rollout {
+    pub(super) async fn run(&mut self, progress: &mut (dyn FnMut(&str) + Send)) -> Rollout {
         let mut worst = self.attempt(self.secret.clone(), progress).await;
         // The Secret's own workloads try the value first. One that needs a person would keep the copies waiting.
         let has_rolled = matches!(
@@ -124,7 +125,7 @@ impl Restarts {
     }
 
     /// Restarts the consumers of all `secrets` concurrently. It reports no progress, and records only urgent failures.
-    pub(crate) async fn run_side_by_side(&mut self, mut secrets: Vec<ObjectKey>) {
+    pub(super) async fn run_side_by_side(&mut self, mut secrets: Vec<ObjectKey>) {
         secrets.retain(|it| !self.urgent_failures.contains_key(it));
         let results = join_all(secrets.iter().map(|it| self.roll_silently(it))).await;
         for (secret, result) in secrets.into_iter().zip(results) {
@@ -160,10 +161,10 @@ impl Restarts {
         request.namespace.clone_from(&secret.namespace);
         request.inputs = Some(vec![Input::new(InputKind::Secret, &secret.name)]);
         if let Some(host) = &self.awaited_server {
-            match server::server_workloads(&self.client, &secret.namespace, host).await {
+            match service::server_workloads(&self.client, &secret.namespace, host).await {
                 Ok(found) => {
                     request.only =
-                        Some(found.iter().map(|it| server::reference(it, &secret.namespace)).collect())
+                        Some(found.iter().map(|it| service::reference(it, &secret.namespace)).collect())
                 }
                 Err(error) => return Attempt::new(Rollout::Incomplete(error.message), Outlook::Open),
             }

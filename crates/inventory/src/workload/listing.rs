@@ -1,22 +1,14 @@
 //! Lists the objects of a namespace that say what its pods read.
 
-use coffer_runtime::api::{ApiError, Resource};
+use coffer_runtime::api::{ApiError, PODS, Resource};
 use coffer_runtime::pages::Pages;
 use kube::Client;
 use serde_json::Value as Json;
 
-pub(crate) const REPLICA_SETS: Resource = Resource::namespaced("apps", "v1", "replicasets", "ReplicaSet");
-pub(crate) const JOBS: Resource = Resource::namespaced("batch", "v1", "jobs", "Job");
-pub(crate) const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
-const RESOURCES: [Resource; 7] = [
-    Resource::namespaced("apps", "v1", "deployments", "Deployment"),
-    Resource::namespaced("apps", "v1", "statefulsets", "StatefulSet"),
-    Resource::namespaced("apps", "v1", "daemonsets", "DaemonSet"),
-    REPLICA_SETS,
-    Resource::namespaced("batch", "v1", "cronjobs", "CronJob"),
-    JOBS,
-    PODS,
-];
+use crate::kinds::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS, STATEFUL_SETS};
+
+const RESOURCES: [Resource; 7] =
+    [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS, CRON_JOBS, JOBS, PODS];
 
 /// The workloads of `namespace`, and the pods that belong to none of them, each with its `kind`.
 ///
@@ -36,7 +28,7 @@ pub async fn workloads(client: &Client, namespace: &str) -> Result<Vec<Json>, Ap
 }
 
 /// Passes each object of `resource` in `namespace` to `visit`. A kind that the server lacks has none.
-pub(crate) async fn for_each(
+pub async fn for_each(
     client: &Client,
     resource: &Resource,
     namespace: &str,
@@ -55,7 +47,7 @@ pub(crate) async fn for_each(
 }
 
 /// `KIND/NAME` of the object's controller, if [`workloads`] lists that kind.
-pub(crate) fn listed_controller(object: &Json) -> Option<String> {
+pub fn listed_controller(object: &Json) -> Option<String> {
     let mut owners = object["metadata"]["ownerReferences"].as_array()?.iter();
     let owner = owners.find(|owner| owner["controller"] == true)?;
     let resource =

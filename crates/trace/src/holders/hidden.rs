@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::{CopiedValue, HiddenCopies, Trace};
 use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
-use coffer_trace::{CopiedValue, HiddenCopies, Trace};
 use parking_lot::Mutex;
 
-use crate::{findings, names};
+use super::{findings, names};
 
 /// The hidden copies of each Secret whose pods are not yet known to be current. They are only in memory, because the
 /// Secret's namespace can read every record of its rotation.
 #[derive(Clone, Default)]
-pub(crate) struct Hidden(Arc<Mutex<BTreeMap<ObjectKey, HiddenCopies>>>);
+pub(super) struct Hidden(Arc<Mutex<BTreeMap<ObjectKey, HiddenCopies>>>);
 
 impl Hidden {
     /// Notes the hidden copies that `trace` has found, and returns all whose pods may have an old value. A copy that
     /// has lost its old value or is gone counts as current.
-    pub(crate) fn note(&self, trace: &Trace) -> HiddenCopies {
+    pub(super) fn note(&self, trace: &Trace) -> HiddenCopies {
         let secret = ObjectKey::new(&trace.namespace, &trace.name);
         let mut all = self.0.lock();
         let earlier = all.remove(&secret).unwrap_or_default();
@@ -45,7 +45,7 @@ impl Hidden {
     }
 
     /// Forgets a `copy` of `secret` whose pods are current.
-    pub(crate) fn forget(&self, secret: &ObjectKey, copy: &ObjectRef) {
+    pub(super) fn forget(&self, secret: &ObjectKey, copy: &ObjectRef) {
         let mut all = self.0.lock();
         if let Some(copies) = all.get_mut(secret) {
             copies.remove(copy);
@@ -57,7 +57,7 @@ impl Hidden {
 }
 
 /// What the namespace of `secret` is told about a hidden copy that has `value`, and holds its rotation.
-pub(crate) fn obstacle(secret: &ObjectKey, value: CopiedValue) -> String {
+pub(super) fn obstacle(secret: &ObjectKey, value: CopiedValue) -> String {
     let (problem, flag) = match value {
         CopiedValue::Old => ("a copy in another namespace has an earlier value", ""),
         CopiedValue::Current => {

@@ -1,0 +1,87 @@
+//! The operator's search as a command runs it, with its caller's rights, and what the caller sees beyond it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::ObjectKey;
+use kube::{Client, Error};
+
+use super::{names, searching};
+use crate::{Isolation, Options, Trace, ValueSearch, gather};
+
+/// Who holds the present values of a Secret, and so has to get new ones in a rotation.
+pub struct Forecast {
+    /// The search without isolation.
+    pub trace: Trace,
+    /// All that the caller sees, as `[NAMESPACE:]KIND/NAME`.
+    pub holders: Vec<String>,
+    /// The holders that the operator cannot see, and so does not wait for.
+    pub not_awaited: Vec<String>,
+}
+
+impl Forecast {
+    /// Searches for the holders of `secret`. `options` come from [`searching`], and `is_isolated` says whether the
+    /// operator isolates its namespace.
+    ///
+    /// # Errors
+    /// If the request for the Secret fails.
+    pub async fn find(
+        client: &Client,
+        secret: &ObjectKey,
+        options: Options,
+        is_isolated: bool,
+    ) -> Result<Self, Error> {
+        let trace = trace(client, secret, &options).await?;
+        let holders = names::holders(&trace, |_| true);
+
+        // Isolation hides nothing in the own namespace.
+        let is_elsewhere = |name: &String| name.split('/').next().is_some_and(|it| it.contains(':'));
+        let mut not_awaited =
+            Vec::from_iter(holders.iter().filter(|it| is_isolated && is_elsewhere(it)).cloned());
+        if !not_awaited.is_empty() {
+            let isolated = Options {
+                isolation: Some(Isolation::new(&secret.namespace)),
+                value_search: Some(Arc::default()),
+                copies: Arc::default(),
+                ..options
+            };
+            let trace = self::trace(client, secret, &isolated).await?;
+            let seen = BTreeSet::from_iter(
+                names::holders(&trace, |_| true).into_iter().chain(names::hidden_holders(&trace)),
+            );
+            not_awaited.retain(|it| !seen.contains(it));
+        }
+        Ok(Self { trace, holders, not_awaited })
+    }
+
+    /// Whether the caller has searched all namespaces.
+    pub fn is_complete(&self) -> bool {
+        self.trace.searched.iter().all(|it| !it.is_incomplete())
+    }
+}
+
+/// The objects in other namespaces that still have one of the `earlier` values of `secret`, after an isolated rotation
+/// has finished without them.
+///
+/// # Errors
+/// If the request for the Secret fails.
+pub async fn left_behind(
+    client: &Client,
+    secret: &ObjectKey,
+    options: Options,
+    earlier: SecretMap,
+) -> Result<Vec<String>, Error> {
+    let value_search = Some(Arc::new(ValueSearch::default().with_issued(vec![earlier])));
+    let trace =
+        trace(client, secret, &Options { value_search, ..searching(options, &secret.name, false) }).await?;
+    let stale = trace.copies.iter().filter(|it| it.traced.lacks_value && !it.traced.is_declared);
+    let elsewhere = stale.filter(|it| it.namespace != secret.namespace);
+    Ok(elsewhere.map(|it| names::name(&it.traced.object, &secret.namespace)).collect())
+}
+
+async fn trace(client: &Client, secret: &ObjectKey, options: &Options) -> Result<Trace, Error> {
+    let traces =
+        gather::report(client, &secret.namespace, std::slice::from_ref(&secret.name), options).await?;
+    Ok(traces.items.into_iter().next().unwrap_or_default())
+}

@@ -21,6 +21,7 @@ use crate::server::server_port;
 
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 const CLUSTERS: Resource = Resource::namespaced("postgresql.cnpg.io", "v1", "clusters", "Cluster");
+const ROLES: Resource = Resource::namespaced("postgresql.cnpg.io", "v1", "databaseroles", "DatabaseRole");
 const DATABASE_LOGINS: Resource =
     Resource::namespaced(OWN_GROUP, "v1alpha1", "databaselogins", "DatabaseLogin");
 
@@ -92,8 +93,9 @@ impl Application {
         let services = list(client, &SERVICES).await.unwrap_or_default();
         application.services =
             services.iter().filter_map(|it| Some((name_of(it)?, it["spec"].clone()))).collect();
-        application.owner =
-            Owner::of(&application.secret, &list(client, &CLUSTERS).await.unwrap_or_default());
+        let clusters = list(client, &CLUSTERS).await.unwrap_or_default();
+        let roles = list(client, &ROLES).await.unwrap_or_default();
+        application.owner = Owner::of(&application.secret, &clusters, &roles);
         let mut generators = list(client, &DATABASE_LOGINS).await.unwrap_or_default();
         application.taken_names.extend(generators.iter().filter_map(name_of));
         generators.retain(|it| it["spec"]["adminSecretRef"]["name"] == application.name());
@@ -113,7 +115,7 @@ impl Application {
     /// Creates an application that consists only of `secret`, without an ExternalSecret or consumers.
     pub(super) fn of(secret: Secret) -> Self {
         Self {
-            owner: Owner::of(&secret, &[]),
+            owner: Owner::of(&secret, &[], &[]),
             administered: Vec::new(),
             pod_labels: BTreeMap::new(),
             secret,

@@ -2,10 +2,10 @@
 //!
 //! Each source gives clues of some strength. The strongest clues decide if they agree; otherwise a flag has to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_providers::login::connection_string::{
-    ConnectionString, Part, is_host, resembles_connection_string, split_port,
+    ConnectionString, Part, is_host, normalized, resembles_connection_string, split_port,
 };
 use coffer_types::user_error::UserError;
 
@@ -302,9 +302,11 @@ impl Clues {
         }
 
         for container in application.containers_reading(password_key) {
-            for (name, text) in application.plain_variables(container) {
-                clues.add_variable(family, &name, text);
+            let variables = application.plain_variables(container);
+            for (name, text) in &variables {
+                clues.add_variable(family, name, text);
             }
+            clues.add_bare_name(family, &variables);
         }
         clues
     }
@@ -334,6 +336,22 @@ impl Clues {
             Some(Part::Database | Part::User) if names::has_secret_word(name) => {}
             Some(part) => self.add(part, text.to_owned(), Strength::Named, name),
             None => {}
+        }
+    }
+
+    /// Takes a variable such as `POSTGRES_NAME` for the database, if it stands beside `POSTGRES_HOST` and nothing else
+    /// names one.
+    fn add_bare_name(&mut self, family: Family, variables: &BTreeMap<String, &str>) {
+        let hosts = Vec::from_iter(variables.keys().filter_map(|it| names::stem(it, Part::Host)));
+        let is_beside_host = |name: &str| {
+            normalized(name).strip_suffix("name").is_some_and(|it| hosts.iter().any(|host| host == it))
+        };
+        let is_named =
+            |name: &str| family.is_in(name) && !family.is_foreign(name) && !names::has_secret_word(name);
+        if self.strongest(Part::Database).is_empty() {
+            for (name, text) in variables.iter().filter(|(name, _)| is_named(name) && is_beside_host(name)) {
+                self.add(Part::Database, (*text).to_owned(), Strength::Named, name);
+            }
         }
     }
 

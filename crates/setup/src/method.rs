@@ -4,7 +4,7 @@
 //! - A MySQL or MariaDB login gets a second password. `--role` creates two logins instead.
 //! - A login of CloudNativePG gets two logins in a new Secret. For the superuser, or with `--in-place`, the server
 //!   takes a new password from this Secret.
-//! - A Redis server that reads the Secret gets a new password, and is restarted.
+//! - A Redis server that reads the Secret gets a new password, and is restarted. One with Sentinel is rejected.
 //! - The administrator of a `DatabaseLogin` changes its own password.
 
 use coffer_types::user_error::UserError;
@@ -14,6 +14,7 @@ use crate::choices::Choices;
 use crate::engine::Engine;
 use crate::login::Login;
 use crate::owner::Owner;
+use crate::server::is_sentinel;
 
 /// How a rotation replaces a login.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +48,10 @@ impl Method {
             (Engine::Redis, _) if application.servers(Engine::Redis, &login.password_key).next().is_none() => {
                 Err(UserError::problem(format!("no Redis server in this namespace reads Secret {secret}, so a new password would reach none"))
                     .next("run this command for the server's own Secret; or change the password in a store, and add a login check"))
+            }
+            (Engine::Redis, _) if application.containers_reading(&login.password_key).iter().any(is_sentinel) => {
+                Err(UserError::problem(format!("Sentinel reads Secret {secret}, and a restarted server would accept logins while it cannot reach its master"))
+                    .next("add a second password with ACL SETUSER on each server and Sentinel, and change the Secret by hand"))
             }
             (engine, Owner::Controller(name)) if !is_edited && (keeps_name || engine == Engine::Redis) => {
                 Err(UserError::problem(format!("{name} writes Secret {secret}, and could put the old password back"))

@@ -43,15 +43,15 @@ pub(super) struct Cluster {
 }
 
 impl Owner {
-    /// `clusters` are the Clusters of CloudNativePG in the namespace of `secret`.
-    pub(super) fn of(secret: &Secret, clusters: &[Json]) -> Self {
+    /// `clusters` and `roles` are the Clusters and the DatabaseRoles of CloudNativePG in the namespace of `secret`.
+    pub(super) fn of(secret: &Secret, clusters: &[Json], roles: &[Json]) -> Self {
         let metadata = &secret.metadata;
         let first_owner =
             || metadata.owner_references.iter().flatten().next().map(|it| format!("{}/{}", it.kind, it.name));
         // Zalando's operator sets no owner by default.
         let is_of_spilo =
             metadata.labels.as_ref().and_then(|it| it.get("application")).is_some_and(|it| it == "spilo");
-        if let Some(cluster) = Cluster::of(metadata, clusters) {
+        if let Some(cluster) = Cluster::of(metadata, clusters, roles) {
             Self::CloudNativePg(cluster)
         } else if let Some(name) = controller(metadata).or_else(first_owner) {
             Self::Controller(name)
@@ -72,16 +72,21 @@ impl Owner {
 }
 
 impl Cluster {
-    fn of(secret: &ObjectMeta, clusters: &[Json]) -> Option<Self> {
+    fn of(secret: &ObjectMeta, clusters: &[Json], roles: &[Json]) -> Option<Self> {
         let mut owners = secret.owner_references.iter().flatten();
         let owner =
             owners.find(|it| it.kind == "Cluster" && it.api_version.starts_with("postgresql.cnpg.io/"));
-        let manifest = clusters.iter().find(|it| match owner {
-            Some(owner) => it["metadata"]["name"] == *owner.name,
+        let role = roles.iter().map(|it| &it["spec"]).find(|spec| {
+            let names = [&spec["passwordSecret"]["name"], &spec["password"]["secret"]];
+            names.iter().any(|it| it.as_str().is_some_and(|it| secret.name.as_deref() == Some(it)))
+        });
+        let named = owner.map(|it| it.name.as_str()).or_else(|| role?["cluster"]["name"].as_str());
+        let manifest = clusters.iter().find(|it| match named {
+            Some(name) => it["metadata"]["name"] == name,
             None => password_secrets(&it["spec"]).any(|name| secret.name.as_deref() == Some(name)),
         });
 
-        let name = owner.map(|it| it.name.as_str()).or_else(|| manifest?["metadata"]["name"].as_str())?;
+        let name = named.or_else(|| manifest?["metadata"]["name"].as_str())?;
         let authority = manifest.and_then(|it| it["spec"]["certificates"]["serverCASecret"].as_str());
         Some(Self {
             name: name.to_owned(),

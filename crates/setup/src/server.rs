@@ -31,6 +31,11 @@ pub(super) fn server_port<'a>(container: &Container<'a>, engine: Engine) -> Opti
     usual.or_else(|| container.ports().find(|(number, _)| is_plain && *number != SENTINEL_PORT))
 }
 
+/// Whether `container` runs Redis Sentinel.
+pub(super) fn is_sentinel(container: &Container<'_>) -> bool {
+    container.ports().any(|(number, _)| number == SENTINEL_PORT)
+}
+
 /// Says what a rotation does to a `server` that takes its password from the Secret when it starts.
 pub fn restart_warning(server: &Consumer) -> String {
     let loss = match server.has_lasting_volume() {

@@ -500,7 +500,7 @@ fn an_external_secret_without_a_template_keeps_its_keys_and_another_generator_it
 fn owned(mut application: Application, mut metadata: Json, clusters: &[Json]) -> Application {
     (metadata["name"], metadata["namespace"]) = ("db".into(), "ns".into());
     application.secret.metadata = serde_json::from_value(metadata).unwrap();
-    application.owner = Owner::of(&application.secret, clusters);
+    application.owner = Owner::of(&application.secret, clusters, &[]);
     application
 }
 
@@ -747,4 +747,38 @@ fn a_short_password_is_acknowledged_only_after_a_complete_search_without_a_copy(
         assert_eq!(found.join(" "), expected, "{password} {method}");
         assert_eq!(advice.text().contains("billing:Secret/db"), !surroundings.not_awaited.is_empty());
     }
+}
+
+#[test]
+fn the_secret_of_a_database_role_belongs_to_cloud_native_pg() {
+    for password in [json!({"passwordSecret": {"name": "db"}}), json!({"password": {"secret": "db"}})] {
+        let mut role = json!({"spec": password});
+        role["spec"]["cluster"] = json!({"name": "pg"});
+        let owner = Owner::of(&Secret::new("ns", "db"), &[], std::slice::from_ref(&role));
+        assert_eq!(owner.cluster().map(|it| &*it.name), Some("pg"));
+        assert!(Owner::of(&Secret::new("ns", "other"), &[], &[role]).cluster().is_none());
+    }
+}
+
+#[test]
+fn a_name_beside_the_host_is_the_database() {
+    for prefix in ["POSTGRES_", "AUTHENTIK_POSTGRESQL__"] {
+        let [host, name, password] = ["HOST", "NAME", "PASSWORD"].map(|it| format!("{prefix}{it}"));
+        let container = env(&[(&host, "pg"), (&name, "orders"), (&password, "key:password")]);
+        let application = application(&[("password", PASSWORD)], &[workload("Deployment", "web", container)]);
+        let proposal = Proposal::new(&application, &flags("--user shop")).unwrap();
+        assert_eq!(proposal.generator["spec"]["database"], "orders");
+    }
+}
+
+#[test]
+fn redis_with_sentinel_is_rejected() {
+    let server = |port: u16| {
+        let mut container = env(&[("REDIS_PASSWORD", "key:password")]);
+        container["image"] = "redis:8".into();
+        container["ports"] = json!([{"containerPort": port}]);
+        workload("StatefulSet", &format!("redis-{port}"), container)
+    };
+    let application = application(&[("password", PASSWORD)], &[server(6379), server(26379)]);
+    assert!(error(&application, "--engine redis --host redis").contains("Sentinel reads Secret db"));
 }

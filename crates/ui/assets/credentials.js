@@ -13,6 +13,7 @@ import { href } from "./route.js";
 const HEADINGS = ["State", "Credential", "Source", "Age", "Expires", "Rotation", "Used by"];
 const ROTATIONS = {
   scheduled: "before its expiry",
+  paused: "paused",
   elsewhere: "elsewhere",
   byHand: "by hand",
   never: "never",

@@ -326,7 +326,7 @@ export interface Credential extends KeyLocation {
   age: { time: string; basis: string } | null;
   expiry: { time: string; basis: string } | null;
   workloads: string[];
-  rotation: "scheduled" | "elsewhere" | "byHand" | "never";
+  rotation: "scheduled" | "paused" | "elsewhere" | "byHand" | "never";
   nextRotation: string | null;
   next: string;
 }

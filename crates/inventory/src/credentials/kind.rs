@@ -30,7 +30,8 @@ const DESCRIPTIONS: &str = "account address algorithm arn bucket checksum class 
     domain email enabled endpoint env expiration expiry field file fingerprint format header host hostname id \
     identifier issuer length lifetime login method mode mtime name namespace path policy port prefix provider ref \
     region revision role scope server sha sha256 size source tenant time timeout ttl type uid uri url user \
-    username uuid version";
+    username uuid version \
+    days duration expire expires hours interval minutes seconds";
 /// The words before `key` or `secret` that make it no credential.
 const QUALIFIERS: &str = "existing label partition pub public publishable site sort topology";
 const DATABASES: &str = "database db mariadb mysql pg pgpassword postgres postgresql redis valkey";

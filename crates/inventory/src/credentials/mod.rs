@@ -16,6 +16,7 @@
 //! Up to 32 logins and 32 assignments are taken from one value, and those that look like an absolute path are skipped.
 
 pub mod assignment;
+mod chain;
 pub mod complete;
 pub mod escapes;
 pub mod find;

@@ -1,4 +1,5 @@
-//! Reads the times that a value states about itself: those of certificates, JWTs and the users of a kubeconfig. Pure.
+//! Reads the times that a value states about itself: those of certificates, JWTs, shared access signatures and the
+//! users of a kubeconfig. Pure.
 //!
 //! No signature is verified, and nothing but times is taken from a value. Times are Unix seconds.
 
@@ -8,9 +9,11 @@ use coffer_types::codec::yaml;
 use coffer_types::time::Timestamp;
 use coffer_types::{SecretBytes, Value};
 use memchr::memmem;
+use percent_encoding::percent_decode;
 use serde::Deserialize;
 
 use super::assignment::until;
+use super::chain::Certificates;
 use super::escapes::unescaped;
 
 /// The most PEM blocks that are read from one value. A bundle of all public authorities has about 150.
@@ -42,6 +45,8 @@ impl Validity {
 pub struct Pem {
     certificates: Vec<SecretBytes>,
     pub(super) keys: Vec<SecretBytes>,
+    /// Whether a key is one of OpenPGP, which can state an expiry.
+    pub(super) has_pgp_key: bool,
 }
 
 impl Pem {
@@ -73,6 +78,7 @@ impl Pem {
                 self.certificates.push(body);
             } else if memmem::find(label, b"PRIVATE KEY").is_some() && MIN_KEY_BYTES <= body.len() {
                 self.keys.push(body);
+                self.has_pgp_key |= label.starts_with(b"PGP ");
             }
         }
     }
@@ -81,58 +87,42 @@ impl Pem {
         !self.certificates.is_empty()
     }
 
-    /// The validity of the first certificate, which in a chain is that of its owner.
-    pub fn first_validity(&self) -> Option<Validity> {
-        Some(Certificate::parse(self.certificates.first()?).validity)
+    /// The validity of the first certificate, which in a chain is that of its owner. It ends with its best chain, which
+    /// can include the `authorities`.
+    pub fn first_validity(&self, authorities: &[&Self]) -> Option<Validity> {
+        self.certificates(authorities).first_validity()
     }
 
-    pub(super) fn certificates(&self) -> Certificates {
-        Certificates(self.certificates.iter().map(Certificate::parse).collect())
+    pub(super) fn certificates(&self, authorities: &[&Self]) -> Certificates {
+        Certificates::parse(
+            &self.certificates,
+            authorities.iter().flat_map(|it| &it.certificates).take(MAX_BLOCKS),
+        )
     }
 }
 
-/// The parsed certificates of one text.
-pub(super) struct Certificates(Vec<Certificate>);
-
-impl Certificates {
-    /// The certificate of a private `key`, in base64 and with its validity.
-    ///
-    /// An RSA or ECDSA key contains its public key. Without that evidence, the first to expire is taken, and an
-    /// authority only if there is no other.
-    pub(super) fn of_key(&self, key: Option<&SecretBytes>) -> Option<(SecretBytes, Validity)> {
-        let key = SecretBytes::new(key.and_then(|it| STANDARD.decode(it).ok()).unwrap_or_default());
-        let fits = |it: &Certificate| {
-            it.key_part.as_ref().is_some_and(|part| memmem::find(key.expose(), part).is_some())
+/// The signatures of Azure's shared access signatures in `text`, alone or in a URL, each with its validity. That of
+/// one whose stored policy has the expiry is unreadable.
+pub(super) fn access_signatures(text: &[u8]) -> impl Iterator<Item = (SecretBytes, Validity)> {
+    let words = text.split(|it| it.is_ascii_whitespace() || b"\"';?".contains(it));
+    words.filter(|word| memmem::find(word, b"sig=").is_some()).filter_map(|word| {
+        let query = word.strip_prefix(b"SharedAccessSignature=").unwrap_or(word);
+        let parameter = |name: &str| {
+            let mut parameters = query.split(|it| *it == b'&');
+            parameters.find_map(|it| it.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
         };
-        let best = self.0.iter().min_by_key(|it| (!fits(it), it.is_authority, it.validity.expires))?;
-        Some((best.encoded.clone(), best.validity))
-    }
-}
+        parameter("sv").or_else(|| parameter("sr"))?;
 
-struct Certificate {
-    encoded: SecretBytes,
-    validity: Validity,
-    is_authority: bool,
-    /// Some bytes of its public key, from after the header.
-    key_part: Option<Vec<u8>>,
-}
-
-impl Certificate {
-    fn parse(encoded: &SecretBytes) -> Self {
-        let encoded = encoded.clone();
-        let der = STANDARD.decode(&encoded).unwrap_or_default();
-        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(&der) else {
-            return Self { encoded, validity: Validity::UNREADABLE, is_authority: false, key_part: None };
+        let time = |name: &str| {
+            let text = percent_decode(parameter(name)?).decode_utf8().ok()?;
+            let of_day = || format!("{text}T00:00Z").parse::<Timestamp>().ok();
+            // Service Bus has a Unix time.
+            let unix = || Timestamp::from_second(text.parse().ok()?).ok();
+            unix().or_else(|| text.parse().ok()).or_else(of_day).map(Timestamp::as_second)
         };
-        let [issued, expires] = [parsed.validity().not_before, parsed.validity().not_after]
-            .map(|time| Some(time.timestamp().min(Timestamp::MAX.as_second())));
-        Self {
-            encoded,
-            validity: Validity { issued, expires, is_unreadable: false },
-            is_authority: parsed.is_ca(),
-            key_part: parsed.public_key().subject_public_key.data.get(12..32).map(<[u8]>::to_vec),
-        }
-    }
+        let validity = Validity { issued: None, expires: time("se"), is_unreadable: time("se").is_none() };
+        Some((parameter("sig")?.to_vec().into(), validity))
+    })
 }
 
 /// The JWTs in `text`, each with its validity. That of an encrypted one is unreadable.
@@ -190,7 +180,7 @@ fn credentials_of(user: &Value) -> Vec<(SecretBytes, Validity)> {
     let field = |path: &[&str]| Some(user.str_at(path).as_bytes()).filter(|it| !it.is_empty());
     let certificate = field(&["client-certificate-data"]).map(|encoded| {
         let decoded = STANDARD.decode(Vec::from_iter(encoded.iter().copied().filter(u8::is_ascii_graphic)));
-        let leaf = Pem::find(&decoded.unwrap_or_default()).certificates().of_key(None);
+        let leaf = Pem::find(&decoded.unwrap_or_default()).certificates(&[]).of_key(None);
         leaf.unwrap_or_else(|| (encoded.to_vec().into(), Validity::UNREADABLE))
     });
     // The certificate of this key is in a file.

@@ -347,28 +347,31 @@ impl Secret {
         })
     }
 
-    /// The expiry of the first certificate in a Secret's `tls.crt`, in Unix seconds.
+    /// The end of the best chain of the first certificate in a Secret's `tls.crt`, in Unix seconds.
     pub fn certificate_expiry(&self) -> Option<i64> {
         Some(self.certificate_validity()?.1)
     }
 
-    /// The first expiry that a JWT or a kubeconfig in a Secret states, in Unix seconds.
+    /// The first expiry that a token or a kubeconfig in a Secret states, in Unix seconds.
     pub fn token_expiry(&self) -> Option<i64> {
-        // Few Secrets have either, so the others are not examined.
+        // Few Secrets have one, so the others are not examined.
         let has = |mark: &str| {
             self.data.values().any(|it| memchr::memmem::find(it.expose(), mark.as_bytes()).is_some())
         };
-        if self.kind != InputKind::Secret || !(has("eyJ") || has("client-certificate-data")) {
+        if self.kind != InputKind::Secret
+            || !["eyJ", "client-certificate-data", "\"auths\"", "sig="].into_iter().any(has)
+        {
             return None;
         }
         let found = Contents::of(self, &RandomState::new()).credentials;
-        let tokens = found.iter().filter(|it| matches!(it.kind, Kind::Jwt | Kind::Kubeconfig));
+        let tokens = found.iter().filter(|it| matches!(it.kind, Kind::Jwt | Kind::Kubeconfig | Kind::Token));
         tokens.filter_map(|it| it.validity.expires).min()
     }
 
     fn certificate_validity(&self) -> Option<(i64, i64)> {
         let chain = self.data.get("tls.crt").filter(|_| self.kind == InputKind::Secret)?;
-        let validity = Pem::find(chain.expose()).first_validity()?;
+        let authorities = self.data.get("ca.crt").map(|it| Pem::find(it.expose())).unwrap_or_default();
+        let validity = Pem::find(chain.expose()).first_validity(&[&authorities])?;
         validity.issued.zip(validity.expires)
     }
 

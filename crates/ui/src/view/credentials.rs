@@ -12,7 +12,7 @@ pub(crate) fn of(report: &Credentials) -> Json {
             CredentialState::Expired | CredentialState::Stalled => Tone::Stale,
             CredentialState::Expiring => Tone::Behind,
             CredentialState::Unknown => Tone::Unknown,
-            CredentialState::NeverRotated => Tone::Warning,
+            CredentialState::Paused | CredentialState::NeverRotated => Tone::Warning,
             CredentialState::Ok => Tone::Current,
         };
         json!({"id": state, "tone": tone, "label": state.label()})

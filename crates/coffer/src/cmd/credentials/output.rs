@@ -88,6 +88,7 @@ fn row(credential: &Credential, now: i64, layout: &Layout) -> [String; HEADER.le
         Replacement::Scheduled => credential.next_rotation.map_or("before its expiry".to_owned(), |next| {
             if now < next { relative(next) } else { format!("due {}", relative(next)) }
         }),
+        Replacement::Paused => "paused".to_owned(),
         Replacement::Elsewhere => "elsewhere".to_owned(),
         Replacement::ByHand => "by hand".to_owned(),
         Replacement::Never => "never".to_owned(),

@@ -8,7 +8,7 @@
 //! - **A private key in PEM, also inside a file or in base64.** Yes. With its certificate, the two are one credential.
 //! - **A certificate without its key.** Only in `tls.crt`.
 //! - **A kubeconfig.** Each certificate, token and password of its users.
-//! - **A JWT, a password hash, the URL of an incoming webhook, or a keystore.** Yes.
+//! - **A JWT, a shared access signature, a password hash, the URL of an incoming webhook, or a keystore.** Yes.
 //! - **A value whose key suggests a credential, such as `db-password` or `API_KEY`.** Unless it is empty, a switch, a
 //!   path, a placeholder or a public key.
 //! - **A URL, a connection string, a configuration file or a script.** Each literal that is assigned to a name such as
@@ -79,6 +79,10 @@ struct Item {
 
 impl Item {
     fn new(kind: Kind, value: &[u8]) -> Self {
+        // A password that was decoded from its text, as from a registry's login, can be a JWT.
+        if let Some((_, validity)) = validity::jwts(value).next().filter(|(token, _)| *token == value) {
+            return Self { kind: Kind::Jwt, value: value.to_vec().into(), validity };
+        }
         let is_hash = HASH_PREFIXES.iter().any(|it| value.starts_with(it.as_bytes()));
         let kind = if is_hash { Kind::PasswordHash } else { kind };
         Self { kind, value: value.to_vec().into(), validity: Validity::default() }
@@ -219,6 +223,7 @@ fn in_value(key: &str, hint: Hint, text: &[u8], pem: &Pem) -> Vec<Item> {
     let tokens =
         validity::jwts(text).take(MAX_EACH).map(|(token, validity)| (token.to_vec().into(), validity));
     let mut items = Vec::from_iter(tokens.map(Item::dated(Kind::Jwt)));
+    items.extend(validity::access_signatures(text).take(MAX_EACH).map(Item::dated(Kind::Token)));
     items.extend(user_list(text, has_extension(key, "users logins accounts")).take(MAX_EACH));
     let is_url = memmem::find(until(text, b" \n"), b"://").is_some();
     let is_json = matches!(text, [b'{', rest @ ..] if rest.trim_ascii_start().starts_with(b"\""));
@@ -370,6 +375,8 @@ fn certificates<'a>(files: &[(&'a String, Pem)]) -> Vec<(&'a String, Item)> {
     let public = files.iter().filter(|(_, pem)| pem.keys.is_empty());
     let public = Vec::from_iter(public.map(|(key, pem)| (*key, pem, stem(key))));
     let own = Vec::from_iter(public.iter().filter(|(.., stem)| !stem.iter().any(|it| it == "ca")));
+    let authorities = public.iter().filter(|(.., stem)| stem.iter().any(|it| it == "ca"));
+    let authorities = Vec::from_iter(authorities.map(|(_, pem, _)| *pem));
     let is_one_pair = files.len() - public.len() == 1 && own.len() == 1;
 
     let mut found = Vec::new();
@@ -378,18 +385,21 @@ fn certificates<'a>(files: &[(&'a String, Pem)]) -> Vec<(&'a String, Item)> {
         let partner =
             public.iter().take(MAX_BLOCKS).find(|(.., stem)| *stem == name).or(is_one_pair.then(|| own[0]));
         let (place, certificates) = match partner {
-            Some((other, public, _)) if !pem.has_certificate() => (*other, public.certificates()),
-            _ => (*key, pem.certificates()),
+            Some((other, public, _)) if !pem.has_certificate() => (*other, public.certificates(&authorities)),
+            _ => (*key, pem.certificates(&authorities)),
         };
         found.extend(pem.keys.iter().map(|private| match certificates.of_key(Some(private)) {
             Some(certificate) => (place, Item::dated(Kind::Certificate)(certificate)),
+            None if pem.has_pgp_key => (*key, Item::unreadable(Kind::PrivateKey, private.expose())),
             None => (*key, Item::new(Kind::PrivateKey, private.expose())),
         }));
     }
     if let Some((key, pem, _)) = public.iter().find(|(key, ..)| *key == "tls.crt")
         && !found.iter().any(|(place, _)| place == key)
     {
-        found.extend(pem.certificates().of_key(None).map(|it| (*key, Item::dated(Kind::Certificate)(it))));
+        found.extend(
+            pem.certificates(&authorities).of_key(None).map(|it| (*key, Item::dated(Kind::Certificate)(it))),
+        );
     }
     found
 }

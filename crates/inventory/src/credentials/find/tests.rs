@@ -4,7 +4,7 @@ use std::hash::RandomState;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
 use super::{Found, MAX_PER_KEY, credentials};
 use crate::credentials::validity::{MAX_JWT_BYTES, MAX_KUBECONFIG_BYTES};
@@ -176,6 +176,61 @@ fn a_certificate_counts_with_its_key_and_an_authority_alone_does_not() {
     check(&[("account.json", &account.to_string())], "account.json private-key");
     let cluster = serde_json::json!({"certData": STANDARD.encode(&leaf), "keyData": STANDARD.encode(&key)});
     check(&[("config", &cluster.to_string())], "config certificate 2030");
+}
+
+#[test]
+fn a_certificate_is_the_one_that_is_served_and_ends_with_its_best_chain() {
+    let [root, old_root, issuer, leaf] =
+        ["root", "old root", "issuer", "leaf"].map(|name| (name, KeyPair::generate().unwrap()));
+    let parameters = |name: &str, year| {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        parameters.not_after = date_time_ymd(year, 1, 1);
+        parameters.is_ca =
+            if name == "leaf" { IsCa::NoCa } else { IsCa::Ca(BasicConstraints::Unconstrained) };
+        parameters
+    };
+    let signed = |(name, key): &(&str, KeyPair), year, (signer, signing_key): &(&str, KeyPair)| {
+        let issuer = Issuer::new(parameters(signer, year), signing_key);
+        parameters(name, year).signed_by(key, &issuer).unwrap().pem()
+    };
+
+    let served = signed(&leaf, 2040, &issuer);
+    for (chain, authority) in [
+        (vec![served.clone(), signed(&issuer, 2030, &root)], signed(&root, 2050, &root)),
+        (vec![served.clone(), signed(&issuer, 2045, &root)], signed(&root, 2030, &root)),
+        (
+            vec![served, signed(&issuer, 2020, &old_root), signed(&issuer, 2030, &root)],
+            signed(&root, 2050, &root),
+        ),
+        (vec![signed(&leaf, 2030, &root), signed(&leaf, 2020, &root)], signed(&old_root, 2020, &old_root)),
+        (vec![signed(&leaf, 2030, &root), signed(&leaf, 2040, &root)], signed(&root, 2050, &root)),
+    ] {
+        let data =
+            [("ca.crt", &*authority), ("tls.crt", &chain.concat()), ("tls.key", &leaf.1.serialize_pem())];
+        check(&data, "tls.crt certificate 2030");
+    }
+}
+
+#[test]
+fn a_stated_expiry_is_read_or_unknown() {
+    let signature = |expiry: &str| format!("sv=2022-11-02&sp=r&{expiry}&sig=q7Zk%2Lw9Xb4T%3D");
+    let registry = serde_json::json!({"auths": {"r": {"auth": STANDARD.encode(format!("robot:{}", jwt(r#"{"exp":5}"#)))}}});
+    let pgp = format!(
+        "-----BEGIN PGP PRIVATE KEY BLOCK-----\n\n{}\n-----END PGP PRIVATE KEY BLOCK-----",
+        RANDOM.repeat(3)
+    );
+    for (key, value, expected) in [
+        ("SAS_TOKEN", signature("se=2030-01-01T00%3A00%3A00Z"), "SAS_TOKEN token 2030"),
+        ("URL", format!("https://a.example.com/b?{}", signature("se=2030-01-01")), "URL token 2030"),
+        ("bus", format!("SharedAccessSignature sr=bus&sig=q7Zk&se={EXPIRY}"), "bus token 2030"),
+        ("SAS_TOKEN", signature("si=policy"), "SAS_TOKEN token unreadable"),
+        (".dockerconfigjson", registry.to_string(), ".dockerconfigjson jwt 5"),
+        ("signing.asc", pgp, "signing.asc private-key unreadable"),
+        ("ACCESS_TOKEN_EXPIRE_MINUTES", "30".to_owned(), ""),
+    ] {
+        check(&[(key, &value)], expected);
+    }
 }
 
 #[test]

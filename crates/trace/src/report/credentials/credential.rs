@@ -110,6 +110,8 @@ pub enum State {
     Unknown,
     /// Its scheduled rotation fails or is late.
     Stalled,
+    /// Its scheduled rotation is paused.
+    Paused,
     /// Nothing replaces it, and it has no deadline.
     NeverRotated,
     /// Nothing is due.
@@ -118,8 +120,15 @@ pub enum State {
 
 impl State {
     /// All states, the most urgent first.
-    pub const ALL: [Self; 6] =
-        [Self::Expired, Self::Expiring, Self::Unknown, Self::Stalled, Self::NeverRotated, Self::Ok];
+    pub const ALL: [Self; 7] = [
+        Self::Expired,
+        Self::Expiring,
+        Self::Unknown,
+        Self::Stalled,
+        Self::Paused,
+        Self::NeverRotated,
+        Self::Ok,
+    ];
 
     /// The state as a table shows it.
     pub fn label(self) -> &'static str {
@@ -128,6 +137,7 @@ impl State {
             Self::Expiring => "expiring",
             Self::Unknown => "unknown",
             Self::Stalled => "stalled",
+            Self::Paused => "paused",
             Self::NeverRotated => "never rotated",
             Self::Ok => "ok",
         }
@@ -198,6 +208,7 @@ impl Credential {
             _ if times.iter().any(is_due) => State::Expiring,
             _ if !cause.is_empty() => State::Unknown,
             _ if main.is_stalled => State::Stalled,
+            Replacement::Paused => State::Paused,
             Replacement::Never if times.is_empty() => State::NeverRotated,
             _ => State::Ok,
         };

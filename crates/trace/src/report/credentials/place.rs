@@ -21,6 +21,8 @@ use crate::search::replacement::{KnownSecret, Origin};
 pub enum Replacement {
     /// The operator issues a new one by itself.
     Scheduled,
+    /// The operator would, but `coffer.dev/paused` stops it.
+    Paused,
     /// A store or a controller provides it, and Coffer cannot see whether that rotates it.
     Elsewhere,
     /// A person does, by the deadline in `coffer.dev/replace-by`.
@@ -42,6 +44,8 @@ pub(crate) struct Place {
     pub(crate) replace_by: Option<Option<ReplaceBy>>,
     /// `KIND/NAME` of what provides the value, or "".
     pub(crate) source: String,
+    /// The name of the ExternalSecret that writes the value, or "".
+    pub(crate) writer: String,
     /// Whether a controller provides the value, and would overwrite another one.
     pub(crate) has_controller: bool,
     pub(crate) replacement: Replacement,
@@ -89,7 +93,10 @@ impl KnownSecret<'_> {
         };
 
         let replacement = match origin {
-            _ if is_running && (next.is_some() || lease.is_some()) => Replacement::Scheduled,
+            _ if external.is_some() && (next.is_some() || lease.is_some()) => match is_running {
+                true => Replacement::Scheduled,
+                false => Replacement::Paused,
+            },
             Origin::Store(external) if is_running && external.follows_store() => Replacement::Elsewhere,
             Origin::Controller => Replacement::Elsewhere,
             _ if self.contents.replace_by.flatten().is_some() => Replacement::ByHand,
@@ -107,6 +114,7 @@ impl KnownSecret<'_> {
             lease,
             replace_by: self.contents.replace_by,
             source: self.source(origin, &found.key),
+            writer: external.map(|it| it.object.name.clone()).unwrap_or_default(),
             has_controller: matches!(origin, Origin::Controller),
             replacement,
             next: next.filter(|_| is_scheduled),

@@ -185,7 +185,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/replacement",
         "GeneratorState",
-        "The time since which no process can get the credential, and whether only running ones keep it valid",
+        "The time since which no process can get the credential, whether only running ones and copies keep it valid, and whether a lease is left to expire",
     ),
     annotation(
         "coffer.dev/left-in-store",
@@ -205,7 +205,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/copies",
         "GeneratorState",
-        "The copies that the target had when its ExternalSecret was deleted",
+        "The copies that have the credential, and those that have had it with the time by which they lost it",
     ),
     annotation(
         "coffer.dev/ending",

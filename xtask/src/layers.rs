@@ -36,7 +36,11 @@ const OWNED_WORDS: &[(&[&str], &[&str], &str)] = &[
         &["credential/plan/", "credential/ledger/"],
         "only the plan and the ledger tell the policies apart by name",
     ),
-    (&[".cleanup(", ".end_hand_made("], &["credential/act/revoke.rs"], "a revocation needs the plan's proof"),
+    (
+        &[".revoke(", ".end_hand_made("],
+        &["credential/act/revoke.rs", "generator/calls.rs"],
+        "a revocation needs the plan's proof",
+    ),
     (
         &["(&GENERATOR_STATES,", "LEFTOVERS", "STATE_FINALIZER", "credentials::NOTE", "rotation::RECORD"],
         &["credential/ledger/"],
@@ -90,6 +94,7 @@ mod tests {
             ("context/caches.rs", "use crate::credential::plan;", 1),
             ("wiring.rs", "use crate::store;", 0),
             ("credential/ending.rs", "edit(Edit::Revoke(now))", 1),
+            ("credential/held.rs", "resolved.revoke(state, sessions, context)", 1),
             ("sweeper.rs", "api.merge_patch(&GENERATOR_STATES, key)", 1),
         ] {
             assert_eq!(violations(path, code).len(), expected, "{path}: {code}");

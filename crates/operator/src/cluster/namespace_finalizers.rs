@@ -8,15 +8,8 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::api::object::Meta;
+use crate::context::caches::is_parent_finalizer;
 use crate::context::shared::{FIELD_MANAGER, Shared};
-
-/// The start of such a finalizer. The name of the ClusterExternalSecret follows.
-const PREFIX: &str = "externalsecrets.external-secrets.io/ces-";
-
-/// Whether a namespace's `finalizers` include that of a ClusterExternalSecret.
-pub(crate) fn any_in(finalizers: &[String]) -> bool {
-    finalizers.iter().any(|name| name.starts_with(PREFIX))
-}
 
 /// Returns only if the first list of namespaces has one of these finalizers.
 pub(super) async fn wait_for_any(shared: &Shared) {
@@ -30,8 +23,10 @@ pub(super) async fn wait_for_any(shared: &Shared) {
 /// Removes the finalizers from all `namespaces`, and keeps those of other controllers.
 pub(super) async fn remove_all(shared: &Shared, namespaces: &Informer<Meta>) -> Outcome {
     let mut outcome = Outcome::Done;
-    for namespace in namespaces.select("", |_, it| any_in(&it.finalizers).then(|| it.clone())) {
-        let others = Vec::from_iter(namespace.finalizers.iter().filter(|name| !name.starts_with(PREFIX)));
+    for namespace in
+        namespaces.select("", |_, it| it.finalizers.iter().any(is_parent_finalizer).then(|| it.clone()))
+    {
+        let others = Vec::from_iter(namespace.finalizers.iter().filter(|name| !is_parent_finalizer(name)));
         let patch =
             json!({"metadata": {"resourceVersion": namespace.resource_version, "finalizers": others}});
         let key = namespace.key();

@@ -176,10 +176,14 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
     wire::keep(object, meta)
 }
 
+/// Whether a namespace's finalizer is that of a ClusterExternalSecret, whose name follows the prefix.
+pub(crate) fn is_parent_finalizer(finalizer: impl AsRef<str>) -> bool {
+    finalizer.as_ref().starts_with("externalsecrets.external-secrets.io/ces-")
+}
+
 pub(crate) fn keep_namespace(mut object: Object) -> Option<Kept<NamespaceMeta>> {
     let labels = object.metadata.labels.take().unwrap_or_default();
     let uid = object.metadata.uid.take().unwrap_or_default();
-    let has_parent_finalizer =
-        object.metadata.finalizers.as_deref().is_some_and(crate::cluster::namespace_finalizers::any_in);
+    let has_parent_finalizer = object.metadata.finalizers.iter().flatten().any(is_parent_finalizer);
     wire::keep(object, NamespaceMeta { uid, labels: Arc::new(labels), has_parent_finalizer })
 }

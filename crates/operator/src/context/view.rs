@@ -11,7 +11,7 @@ use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_resolver::{Lookup as _, Resolver};
 use coffer_runtime::api::Api;
-use coffer_trace::holders::nearby::Unlisted;
+use coffer_trace::holders::nearby::{Found, Unlisted};
 use coffer_types::time::Clock;
 
 use super::caches::Caches;
@@ -20,7 +20,6 @@ use super::reliant::ReliantObjects;
 use crate::api::kinds::Kinds;
 use crate::crd::unknown_fields::UnknownFields;
 use crate::credential::holders::Rotations;
-use crate::credential::observe::copies::Found;
 
 /// Access to the cluster, the stores and the settings, without the means to queue work.
 pub(crate) struct View {

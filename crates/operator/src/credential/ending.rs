@@ -89,7 +89,7 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
         Some(Action::Keep(hold, edits)) if edits.is_empty() => {
             ending.keep(&hold, saved.as_ref(), surveys).await
         }
-        Some(Action::Revoke(proof)) => Box::pin(ending.revoke(saved.as_ref(), proof)).await,
+        Some(Action::Revoke(proof)) => Box::pin(ending.try_to_revoke(saved.as_ref(), proof)).await,
         Some(Action::Abandon(why)) => {
             if has_twin {
                 ended::note_unconfirmed(stored).await?;
@@ -168,7 +168,7 @@ impl Ending<'_> {
 
     /// Tries once to revoke the credential. If it has ended or is given up (abandoned), this removes the finalizer of
     /// its GeneratorState, and otherwise schedules another attempt. `proof` shows that the plan allows the revocation.
-    async fn revoke(&mut self, saved: Option<&Saved>, proof: Revocable) -> Result<Outcome, ApiError> {
+    async fn try_to_revoke(&mut self, saved: Option<&Saved>, proof: Revocable) -> Result<Outcome, ApiError> {
         let stored = self.stored;
         let first_attempt = self.progress.first_attempt.unwrap_or(self.now());
         self.progress.first_attempt = Some(first_attempt);

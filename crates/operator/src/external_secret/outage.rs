@@ -6,10 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ObjectKey;
-use coffer_runtime::queue::Urgency;
 use parking_lot::Mutex;
-
-use super::controller::Controller;
 
 /// The ExternalSecrets that have met an outage and have not synced since, by the lane of their stores.
 #[derive(Default)]
@@ -40,23 +37,13 @@ impl Outages {
         });
     }
 
-    fn wake(&self, lane: u64) -> Vec<ObjectKey> {
+    /// Notes that `object` has synced, and returns the ExternalSecrets that wait for its stores.
+    pub(super) fn end(&self, object: &ExternalSecret) -> Vec<ObjectKey> {
+        self.remove(&object.key);
         let mut lanes = self.0.lock();
-        let Some(Lane { waiting, woken }) = lanes.get_mut(&lane) else { return Vec::new() };
+        let Some(Lane { waiting, woken }) = lanes.get_mut(&object.lane()) else { return Vec::new() };
         let keys = Vec::from_iter(waiting.iter().cloned());
         woken.append(waiting);
         keys
-    }
-}
-
-impl Controller {
-    /// Queues the ExternalSecrets that wait for the stores from which `object` has just synced.
-    pub(super) fn end_outage(&self, object: &ExternalSecret) {
-        self.outages.remove(&object.key);
-        for key in self.outages.wake(object.lane()) {
-            if let Some(waiting) = self.shared.caches.external_secrets.get(&key) {
-                self.queue.add(key, waiting.lane(), Urgency::Periodic);
-            }
-        }
     }
 }

@@ -141,7 +141,11 @@ impl Controller {
         if end.is_outage {
             self.outages.add(object);
         } else if conclusion.refreshed {
-            self.end_outage(object);
+            for key in self.outages.end(object) {
+                if let Some(waiting) = self.shared.caches.external_secrets.get(&key) {
+                    self.queue.add(key, waiting.lane(), Urgency::Periodic);
+                }
+            }
         }
         let login_pause = self.remember_end(object, &end, conclusion);
 

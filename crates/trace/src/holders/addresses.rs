@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::PodAddress;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::kinds::{JOBS, REPLICA_SETS};
 use coffer_inventory::object::Object;
@@ -13,6 +12,8 @@ use coffer_runtime::api::{ApiError, ObjectKey, PODS};
 use kube::Client;
 use serde::Deserialize as _;
 use serde_json::Value as Json;
+
+use super::PodAddress;
 
 /// The addresses of the live pods in the namespace of `secret`, each with its workload as [`super::Holders::workloads`]
 /// lists it.

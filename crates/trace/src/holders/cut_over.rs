@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
-use super::CutOver;
-use crate::{CopiedValue, Finding, Outlook, Part, Trace, ValueSearch};
 use coffer_runtime::api::SECRETS;
 use coffer_types::terminal::printable;
 
+use super::CutOver;
 use super::{HolderSearch, findings, searching};
+use crate::evaluate::facts::Trace;
+use crate::output::finding::{Finding, Part};
+use crate::output::standing::Outlook;
+use crate::search::copies::values::ValueSearch;
+use crate::search::copies::values::whole::CopiedValue;
 
 /// Why a password cannot end now.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -2,11 +2,15 @@
 
 use std::ops::RangeInclusive;
 
-use super::StaleCopy;
-use crate::{Finding, FindingKind, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::terminal::printable;
+
+use super::StaleCopy;
+use crate::evaluate::facts::Trace;
+use crate::output::finding::{Finding, FindingKind, Part, Severity, TracedCopy};
+use crate::output::standing::Outlook;
+use crate::output::waiver::{Waived, Waiver};
 
 /// The findings that keep a rotation from revoking the earlier values.
 pub(super) fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {

@@ -8,7 +8,11 @@ use coffer_runtime::api::ObjectKey;
 use kube::{Client, Error};
 
 use super::{names, searching};
-use crate::{Isolation, Options, Trace, ValueSearch, gather};
+use crate::evaluate::facts::Trace;
+use crate::report::gather;
+use crate::search::copies::isolation::Isolation;
+use crate::search::copies::values::ValueSearch;
+use crate::search::options::Options;
 
 /// Who holds the present values of a Secret, and so has to get new ones in a rotation.
 pub struct Forecast {

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::{CopiedValue, HiddenCopies, Trace};
 use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
 use parking_lot::Mutex;
 
 use super::{findings, names};
+use crate::evaluate::facts::Trace;
+use crate::search::copies::isolation::HiddenCopies;
+use crate::search::copies::values::whole::CopiedValue;
 
 /// The hidden copies of each Secret whose pods are not yet known to be current. They are only in memory, because the
 /// Secret's namespace can read every record of its rotation.

@@ -39,8 +39,12 @@ use self::hidden::Hidden;
 pub use self::inquiry::{CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy};
 use self::restarts::Restarts;
 use self::search::Search;
-use crate::gather::{self, PassThread, Passes};
-use crate::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch};
+use crate::report::gather::{self, PassThread, Passes};
+use crate::search::copies::isolation::Isolation;
+use crate::search::copies::values::ValueSearch;
+use crate::search::holders::table::ReferenceTable;
+use crate::search::holders::unchecked::Acknowledgement;
+use crate::search::options::Options;
 
 /// Searches a cluster for the holders of rotated values, and restarts them.
 #[derive(Clone)]

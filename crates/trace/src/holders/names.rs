@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::Trace;
 use coffer_inventory::input::{Input, InputKind, is_name};
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 use coffer_types::terminal::printable;
+
+use crate::evaluate::facts::Trace;
 
 /// The sorted names of the workloads and copies in `trace` whose verdict `counts` accepts, and of the
 /// unacknowledged holders that cannot be checked.

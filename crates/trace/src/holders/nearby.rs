@@ -20,7 +20,9 @@ use kube::Client;
 
 use crate::search::copies::readers::Readers;
 use crate::search::copies::scan::{Objects, Scan};
-use crate::{Options, ReferenceTable, ValueSearch};
+use crate::search::copies::values::ValueSearch;
+use crate::search::holders::table::ReferenceTable;
+use crate::search::options::Options;
 
 /// The seconds by which the recorded time of a replacement can follow the write, and so the write of a mirror.
 const RECORDING_DELAY: i64 = 2;
@@ -30,17 +32,19 @@ const RECORDING_DELAY: i64 = 2;
 #[error("the {0} of the namespace cannot be listed")]
 pub struct Unlisted(pub &'static str);
 
-/// Finds the objects of `namespace` that contain one of the values of each credential. The result has the keys of
-/// `credentials`.
+/// The objects that have each credential, by its name.
+pub type Found = BTreeMap<String, BTreeSet<ObjectRef>>;
+
+/// Finds the objects of `namespace` that contain one of the values of each of the named `credentials`.
 ///
 /// # Errors
 /// If a list fails.
-pub async fn find<K: Ord + Clone>(
+pub async fn find(
     client: &Client,
     clock: Arc<dyn Clock>,
     namespace: &str,
-    credentials: &BTreeMap<K, SecretMap>,
-) -> Result<BTreeMap<K, BTreeSet<ObjectRef>>, Unlisted> {
+    credentials: &BTreeMap<String, SecretMap>,
+) -> Result<Found, Unlisted> {
     let options = Options::new(clock);
     // Every value of a Secret that does not exist is an old one.
     let absent = Subject {

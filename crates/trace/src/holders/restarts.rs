@@ -2,8 +2,6 @@
 
 use std::collections::HashMap;
 
-use super::{Inquiry, Rollout};
-use crate::{Options, Outlook};
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::workload::service;
 use coffer_restart::{Action, Reports, Request, Step};
@@ -14,6 +12,9 @@ use kube::Client;
 
 use super::HolderSearch;
 use super::trouble::Trouble;
+use super::{Inquiry, Rollout};
+use crate::output::standing::Outlook;
+use crate::search::options::Options;
 
 /// The number of failed workloads that the rollout of an urgent rotation skips. If more fail, the cause is taken to be
 /// the new value.

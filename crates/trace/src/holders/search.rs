@@ -4,11 +4,6 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::{Inquiry, Sighting, StaleCopy};
-use crate::{
-    Acknowledgement, CopiedValue, Finding, HiddenCopies, Options, Outlook, Part, Severity, Trace,
-    ValueSearch, gather,
-};
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
@@ -18,6 +13,16 @@ use coffer_types::time::{SignedDuration, Timestamp};
 
 use super::trouble::Trouble;
 use super::{HolderSearch, findings, hidden, names, searching};
+use super::{Inquiry, Sighting, StaleCopy};
+use crate::evaluate::facts::Trace;
+use crate::output::finding::{Finding, Part, Severity};
+use crate::output::standing::Outlook;
+use crate::report::gather;
+use crate::search::copies::isolation::HiddenCopies;
+use crate::search::copies::values::ValueSearch;
+use crate::search::copies::values::whole::CopiedValue;
+use crate::search::holders::unchecked::Acknowledgement;
+use crate::search::options::Options;
 
 /// How long a deployment tool may take to write a new value into the objects that it generates, before the rotation
 /// counts as stuck.

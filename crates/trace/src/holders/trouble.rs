@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::Outlook;
+use crate::output::standing::Outlook;
 
 /// The time after which an obstacle that might have passed by itself needs a person.
 const LASTING: Duration = Duration::from_secs(120);

@@ -14,15 +14,12 @@ use coffer_model::ObjectRef;
 use coffer_model::secret::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_trace::holders::names;
-use coffer_trace::holders::nearby::{self, Possession, Unlisted};
+use coffer_trace::holders::nearby::{self, Found, Possession, Unlisted};
 use futures::FutureExt as _;
 
 use crate::context::view::View;
 use crate::credential::ledger::record::{Copies, Record};
 use crate::credential::ledger::saved::Saved;
-
-/// The objects that have a credential, by the name of its GeneratorState.
-pub(crate) type Found = BTreeMap<String, BTreeSet<ObjectRef>>;
 
 /// The search for the copies of one credential.
 pub(crate) struct CopySearch<'a> {

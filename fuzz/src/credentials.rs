@@ -20,7 +20,8 @@ pub(crate) fn value(data: &[u8]) {
 }
 
 pub(crate) fn certificate(data: &[u8]) {
-    Pem::find(data).first_validity().into_iter().for_each(check);
+    let pem = Pem::find(data);
+    pem.first_validity(&[&pem]).into_iter().for_each(check);
 }
 
 pub(crate) fn jwt(data: &[u8]) {

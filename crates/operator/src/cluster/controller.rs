@@ -29,6 +29,7 @@ use super::{Kind, only_copy};
 use crate::api::denial;
 use crate::api::object::{Meta, merge_diff, retry};
 use crate::context::caches::Stale;
+use crate::context::caches::is_parent_finalizer;
 use crate::context::metrics::KindMetrics;
 use crate::context::schedule;
 use crate::context::shared::{FIELD_MANAGER, Shared};
@@ -182,7 +183,7 @@ impl Controller {
     }
 
     fn namespace_changed(&self, change: &Change<'_, Meta>) {
-        let is_held = change.new.as_ref().is_some_and(|it| namespace_finalizers::any_in(&it.finalizers));
+        let is_held = change.new.as_ref().is_some_and(|it| it.finalizers.iter().any(is_parent_finalizer));
         if is_held && self.kind.is_external_secret() {
             self.queue.add(RELEASE_NAMESPACES.to_owned(), (), Urgency::Fresh);
         }

@@ -8,7 +8,7 @@ use coffer_providers::budget::Budget;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
-use coffer_runtime::queue::Outcome;
+use coffer_runtime::queue::{Outcome, Urgency};
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;

@@ -349,6 +349,7 @@ mod tests {
             (&operator, "create", "", "secrets", true),
             (&operator, "update", "external-secrets.io", "externalsecrets/status", true),
             (&operator, "list", "", "pods", true),
+            (&operator, "list", "batch", "cronjobs", true),
             (&operator, "list", "coordination.k8s.io", "leases", true),
             (&operator, "delete", "", "nodes", false),
             (&admin, "delete", "", "nodes", true),

@@ -39,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::kinds::Kinds;
 use crate::context::caches::Caches;
 use crate::context::reliant::ReliantObjects;
+use crate::context::server_clock::ServerClock;
 use crate::context::view::{Settings, View};
 use crate::crd::unknown_fields::UnknownFields;
 use crate::credential::holders::Rotations;
@@ -184,6 +185,12 @@ impl OperatorConfig {
             login_check_hosts: Vec::new(),
             warn_about_trust: false,
         }
+    }
+
+    /// Corrects [`Self::clock`] by the times in the API server's responses to [`Self::client`]. Call this before either
+    /// is passed on.
+    pub fn follow_server_clock(&mut self) {
+        (self.client, self.clock) = ServerClock::follow(self.client.clone(), self.clock.clone());
     }
 }
 

@@ -58,7 +58,6 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::config::{LeaderTask, OperatorConfig};
 use self::context::probes::Probes;
-use self::context::server_clock::ServerClock;
 use self::context::shared::Shared;
 use self::context::watches::Watches;
 use self::context::{metrics, shutdown, signer, standby};
@@ -81,8 +80,7 @@ pub fn run(config: OperatorConfig, stop: CancellationToken) -> BoxFuture<'static
 }
 
 /// Builds the shared state, starts the watches, runs the controllers while this process leads, and then shuts down.
-async fn operate(mut config: OperatorConfig, stop: CancellationToken) -> Ended {
-    (config.client, config.clock) = ServerClock::follow(config.client, config.clock);
+async fn operate(config: OperatorConfig, stop: CancellationToken) -> Ended {
     let clock = config.clock.clone();
     // A stop lifts the limit, so that the calls in flight can be recorded in time.
     let api = Api::new(match config.rate_limit {

@@ -68,6 +68,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     // Turn the flags into the operator's settings, including those of restarts and rotations.
     let trusted = trusted_namespaces(flags, [Some(&configuration.namespace), global.namespace.as_ref()]);
     let mut config = settings(global, flags, client.clone());
+    config.follow_server_clock();
     config.trusted_namespaces = trusted.iter().cloned().collect();
     config.leader_election = election;
     config.metrics = process.metrics.clone();

@@ -175,10 +175,11 @@ impl Run {
         let client = self.world.api.intercepted_client("operator", interceptor);
         let rotates = self.setting != Setting::None;
         let operator = self.world.start("operator", |config| {
-            let mut search = HolderSearch::on(PassThread::Shared, client.clone(), config.clock.clone());
+            config.client = client.clone();
+            config.follow_server_clock();
+            let mut search = HolderSearch::on(PassThread::Shared, client, config.clock.clone());
             search.trusted_namespaces = config.trusted_namespaces.clone();
             config.rotations = rotates.then(|| Rotations::new(Arc::new(search)));
-            config.client = client;
         });
         self.operator = Some(operator.await);
     }

@@ -185,7 +185,7 @@ def credentials_are_listed_with_the_most_urgent_first(stage: Stage) -> None:
     stage.go("/credentials?namespace=audit")
     expect(page.locator('td[data-label="State"]')).to_have_text(["expired", "never rotated"])
     expect(page.locator(".listing")).to_contain_text("also in audit/db/url")
-    expect(page.locator(".listing .command")).to_contain_text("setup secret/db")
+    expect(page.locator(".listing .command")).to_contain_text(["trace secret/licence", "setup secret/db"])
     expect(page.locator(".listing")).to_contain_text(MARKUP)
     expect(page.locator("main img, main script")).to_have_count(0)
     stage.shot("credentials")

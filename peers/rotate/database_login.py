@@ -89,7 +89,8 @@ def running_pod(api: str, server: Server) -> None:
         team.add_external_secret(is_traced=False)
         logins = [team.next_login({})]
         team.send("PATCH", "ExternalSecret", "db", {"spec": {"refreshPolicy": "OnChange"}})
-        container = {"name": "web", "image": "web", "envFrom": [{"secretRef": {"name": "db"}}]}
+        # The cluster's stand-in for a kubelet reports a container of this name.
+        container = {"name": "c", "image": "web", "envFrom": [{"secretRef": {"name": "db"}}]}
         until("the ServiceAccount", lambda: team.send("GET", "ServiceAccount", "default"))
         spec = {"nodeName": "none", "terminationGracePeriodSeconds": 0, "containers": [container]}
         team.create("Pod", "web", spec=spec)

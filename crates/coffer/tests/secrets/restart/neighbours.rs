@@ -38,7 +38,7 @@ fn start(cluster: &Cluster, release: Release, namespaces: &str, is_limited: bool
         .set("rotations.acknowledgedHolders={Ingress}");
     let account = cluster.server.install(&release);
 
-    assert_eq!(is_allowed(cluster, &account.user, "list deployments -n tenant"), !is_limited);
+    assert_eq!(is_allowed(cluster, &account.user, "list replicasets -n tenant"), !is_limited);
     assert!(!is_allowed(cluster, &account.user, "patch deployments -n tenant"));
     if is_limited {
         // A limited search tries the cluster-scoped kinds, but needs no permission for them.

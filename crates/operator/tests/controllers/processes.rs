@@ -266,7 +266,7 @@ mod slow {
             assert!(tokens.live().len() - ordered <= 5, "hour {hour}: {:?}", tokens.live());
             most_secrets = most_secrets.max(world.api.count(SECRETS, "ns"));
         }
-        assert_eq!((tokens.live()[0], most_secrets), (1, 2), "the target and its record");
+        assert_eq!((tokens.live()[0], most_secrets), (1, 7), "the target, its record and five saved tokens");
         operator.end().await;
     }
 }

@@ -178,6 +178,8 @@ impl Run {
             config.client = client.clone();
             config.follow_server_clock();
             let mut search = HolderSearch::on(PassThread::Shared, client, config.clock.clone());
+            // The simulated API server has no discovery.
+            search.acknowledged.push("List/API groups".parse().unwrap());
             search.trusted_namespaces = config.trusted_namespaces.clone();
             config.rotations = rotates.then(|| Rotations::new(Arc::new(search)));
         });

@@ -67,7 +67,8 @@ fn credentials_are_listed_in_each_format_and_gate_a_pipeline() {
         "copies": [], "kind": "jwt",
         "source": "", "state": "expired", "cause": "", "workloads": [], "rotation": "never", "nextRotation": null,
         "age": {"time": "1970-01-02T00:00:00Z", "basis": "value"},
-        "expiry": {"time": "1970-01-03T00:00:00Z", "basis": "value"}, "next": "",
+        "expiry": {"time": "1970-01-03T00:00:00Z", "basis": "value"},
+        "next": "coffer -n default trace secret/api",
     });
     assert_eq!(document["credentials"][0], expired);
 

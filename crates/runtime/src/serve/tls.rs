@@ -83,23 +83,36 @@ pub struct TlsPolicy {
     pub groups: Vec<NamedGroup>,
 }
 
+/// Why no server can follow a [`TlsPolicy`].
+#[derive(Debug, thiserror::Error)]
+pub enum TlsPolicyError {
+    /// No cipher suite has this name.
+    #[error("cipher {0} was not found")]
+    UnknownCipher(String),
+    /// The policy allows only key exchange groups that are not implemented.
+    #[error("none of the curves is supported; include X25519, CurveP256 or CurveP384")]
+    NoCurve,
+    /// The versions, cipher suites and groups have no usable combination.
+    #[error(transparent)]
+    Unusable(#[from] rustls::Error),
+}
+
 impl TlsPolicy {
     /// Builds the settings of a server.
-    pub fn server_config(&self, certificate: Certificate) -> Result<rustls::ServerConfig, String> {
+    pub fn server_config(&self, certificate: Certificate) -> Result<rustls::ServerConfig, TlsPolicyError> {
         let versions = if self.only_tls13 { vec![&TLS13] } else { vec![&TLS13, &TLS12] };
         let builder = rustls::ServerConfig::builder_with_provider(Arc::new(self.provider()?))
-            .with_protocol_versions(&versions)
-            .map_err(|error| error.to_string())?;
+            .with_protocol_versions(&versions)?;
         Ok(builder.with_no_client_auth().with_cert_resolver(Arc::new(certificate)))
     }
 
-    fn provider(&self) -> Result<CryptoProvider, String> {
+    fn provider(&self) -> Result<CryptoProvider, TlsPolicyError> {
         let mut provider = rustls::crypto::aws_lc_rs::default_provider();
         for name in &self.ciphers {
             if !provider.cipher_suites.iter().any(|suite| iana_name(suite) == *name) {
                 // Go accepts CBC suites, which rustls lacks, so naming one causes only a warning.
                 if !(name.starts_with("TLS_") && name.ends_with("_CBC_SHA")) {
-                    return Err(format!("cipher {name} was not found"));
+                    return Err(TlsPolicyError::UnknownCipher(name.clone()));
                 }
                 tracing::warn!(cipher = name, "CBC cipher suites are never offered");
             }
@@ -114,7 +127,7 @@ impl TlsPolicy {
             provider.kx_groups = supported.filter(|group| self.groups.contains(&group.name())).collect();
         }
         if provider.kx_groups.is_empty() {
-            return Err("none of the curves is supported; include X25519, CurveP256 or CurveP384".to_owned());
+            return Err(TlsPolicyError::NoCurve);
         }
         Ok(provider)
     }

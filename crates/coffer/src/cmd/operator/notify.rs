@@ -35,8 +35,7 @@ pub(super) async fn listen(
             .next("create a token with: openssl rand -hex 32")
     })?;
 
-    let tls = tls(flags, &process.tls)
-        .map_err(|why| Failure::unreachable(format!("--notification-tls-cert-file: {why}")))?;
+    let tls = tls(flags, &process.tls)?;
     let (listener, address) = bind(address, "--notification-addr").await?;
     if tls.is_none() && !address.ip().is_loopback() {
         say(
@@ -50,10 +49,12 @@ pub(super) async fn listen(
     Ok(Some((endpoint, url)))
 }
 
-fn tls(flags: &NotificationFlags, policy: &TlsPolicy) -> Result<Option<rustls::ServerConfig>, String> {
+fn tls(flags: &NotificationFlags, policy: &TlsPolicy) -> Result<Option<rustls::ServerConfig>, Failure> {
     let files = flags.notification_tls_cert_file.clone().zip(flags.notification_tls_key_file.clone());
     let Some((chain, key)) = files else { return Ok(None) };
     let certificate = Certificate::from_files(chain, key);
-    certificate.reload()?;
-    policy.server_config(certificate).map(Some)
+    certificate
+        .reload()
+        .map_err(|why| Failure::unreachable(format!("--notification-tls-cert-file: {why}")))?;
+    policy.server_config(certificate).map(Some).map_err(Failure::usage)
 }

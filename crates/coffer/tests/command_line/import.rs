@@ -219,3 +219,17 @@ fn nothing_is_replaced_while_its_copy_cannot_be_written() {
     assert_fails(&cluster.import("P=hidden-2", "secret/app --overwrite"), 1, "was not made by Coffer");
     assert_eq!([cluster.stored("app"), cluster.stored("app.replaced")], [["P=hidden"], ["A=hidden-helm"]]);
 }
+
+#[test]
+fn the_first_copy_and_the_latest_24_stay_without_an_operator() {
+    let cluster = Cluster::start();
+    for number in 0..=27 {
+        assert_eq!(cluster.import(format!("P=hidden-{number}"), "secret/app").code, 0);
+    }
+    let mut kept = cluster.stored("app.replaced");
+    kept.extend((1..30).flat_map(|number| cluster.stored(&format!("app.replaced.{number}"))));
+    let mut expected = Vec::from_iter((3..27).chain([0]).map(|number| format!("P=hidden-{number}")));
+    kept.sort();
+    expected.sort();
+    assert_eq!(kept, expected);
+}

@@ -64,6 +64,31 @@ pub async fn keep_for_command(
     write(api, None, now, Displaced { subject, data, labels: &Labels::new(), note, end: None }).await
 }
 
+/// Deletes the copies of `subject` that the command `writer` has made, and that the operator would not keep even if it
+/// could not list pods. That bounds their number in a cluster without an operator.
+///
+/// # Errors
+/// If a copy cannot be read or deleted.
+pub async fn prune_for_command(api: &Api, subject: &ObjectKey, writer: &str) -> Result<(), Error> {
+    // The walk ends at the first free name, which the next copy takes. Missing some copies only keeps more of them.
+    let mut copies = Vec::new();
+    for key in [internal::key(subject, REPLACED)].into_iter().chain((1..).map(|it| numbered(subject, it))) {
+        let found = api.get::<Secret>(&SECRETS, &key).await.map_err(|it| Error::Api(key.name.clone(), it))?;
+        let Some(secret) = found else { break };
+        if let Some(Lifetime::OfCopy(note, _)) = Lifetime::of(&secret.metadata) {
+            copies.push((key, secret.resource_version().to_owned(), note));
+        }
+    }
+
+    let all = Vec::from_iter(copies.iter().map(|(.., note)| note.clone()));
+    for (key, version, note) in copies {
+        if note.writer == writer && !note.is_reserved(&all) && !note.is_presumed_held(&all) {
+            internal::delete(api, &key, &version).await.map_err(|it| Error::Api(key.name.clone(), it))?;
+        }
+    }
+    Ok(())
+}
+
 /// The name of the latest copy of `subject`.
 pub fn name(subject: &ObjectKey) -> String {
     internal::key(subject, REPLACED).name

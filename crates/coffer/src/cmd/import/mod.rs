@@ -84,7 +84,14 @@ async fn keep_copy(
         )))
     };
     match replaced::keep_for_command(api, present, FIELD_MANAGER, SystemClock::new().now()).await {
-        Ok(_) => Ok(format!("secret/{name} has the earlier values\n")),
+        Ok(_) => {
+            if replaced::prune_for_command(api, present.0, FIELD_MANAGER).await.is_err() {
+                say(&format!(
+                    "coffer: warning: cannot delete the oldest copies, secret/{name}.N; check your permissions"
+                ));
+            }
+            Ok(format!("secret/{name} has the earlier values\n"))
+        }
         Err(error) if error.is_denial() && flags.overwrite => {
             Ok("there is no copy of the earlier values, because the API server has denied it\n".to_owned())
         }

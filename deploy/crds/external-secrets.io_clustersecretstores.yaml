@@ -112,7 +112,8 @@ spec:
                     description: Reads and writes Akeyless items.
                     properties:
                       akeylessGWApiURL:
-                        description: The URL of the API or of a gateway.
+                        description: The URL of the API or of a gateway. If it is
+                          empty, the operator's `AKEYLESS_URL` or the public API applies.
                         type: string
                       authSecretRef:
                         description: Credentials of an auth method.
@@ -4174,6 +4175,382 @@ spec:
                                 must be set
                               rule: '[has(self.roleId),has(self.roleRef)].filter(x,x==true).size()
                                 == 1'
+                          cert:
+                            description: Logs in with a TLS client certificate.
+                            properties:
+                              clientCert:
+                                description: The PEM certificate.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              path:
+                                default: cert
+                                description: The mount path of the auth method.
+                                type: string
+                              secretRef:
+                                description: The PEM private key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              vaultRole:
+                                description: The certificate role. By default Vault
+                                  tries all of them.
+                                type: string
+                            type: object
+                          gcp:
+                            description: Logs in with a Google Cloud identity, by
+                              default that of the instance. The server needs its plugin.
+                            properties:
+                              location:
+                                description: Has no effect.
+                                type: string
+                              path:
+                                default: gcp
+                                description: The mount path of the auth method.
+                                type: string
+                              projectID:
+                                description: Has no effect. Use `workloadIdentity.clusterProjectID`
+                                  instead.
+                                type: string
+                              role:
+                                description: The Vault role.
+                                type: string
+                              secretRef:
+                                description: A stored service account key.
+                                properties:
+                                  secretAccessKeySecretRef:
+                                    description: The key file, in JSON.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                type: object
+                              serviceAccountRef:
+                                description: An error unless `secretRef` or `workloadIdentity`
+                                  is set. Use `workloadIdentity.serviceAccountRef`
+                                  instead.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              workloadIdentity:
+                                description: A ServiceAccount that is bound to a Google
+                                  service account.
+                                properties:
+                                  clusterLocation:
+                                    description: The cluster's region or zone. Defaults
+                                      to the metadata server's value.
+                                    type: string
+                                  clusterName:
+                                    description: The cluster's name. Defaults to the
+                                      metadata server's value.
+                                    type: string
+                                  clusterProjectID:
+                                    description: The cluster's project. Defaults to
+                                      the metadata server's value.
+                                    type: string
+                                  serviceAccountRef:
+                                    description: The ServiceAccount to act as. Its
+                                      annotation `iam.gke.io/gcp-service-account`
+                                      may name a Google service account to impersonate.
+                                    properties:
+                                      audiences:
+                                        description: Audiences of its token.
+                                        items:
+                                          type: string
+                                        type: array
+                                      name:
+                                        description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    required:
+                                    - name
+                                    type: object
+                                required:
+                                - serviceAccountRef
+                                type: object
+                            required:
+                            - role
+                            type: object
+                          iam:
+                            description: Logs in with an AWS identity, by default
+                              that of the operator's pod. The server needs its plugin.
+                            properties:
+                              externalID:
+                                description: The external ID for assuming `role`.
+                                type: string
+                              jwt:
+                                description: A ServiceAccount that is bound to an
+                                  AWS role.
+                                properties:
+                                  serviceAccountRef:
+                                    description: A ServiceAccount with the annotation
+                                      `eks.amazonaws.com/role-arn`.
+                                    properties:
+                                      audiences:
+                                        description: Audiences of its token.
+                                        items:
+                                          type: string
+                                        type: array
+                                      name:
+                                        description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    required:
+                                    - name
+                                    type: object
+                                type: object
+                              path:
+                                description: The mount path of the auth method. Defaults
+                                  to `aws`.
+                                type: string
+                              region:
+                                description: The AWS region. Defaults to `us-east-1`.
+                                type: string
+                              role:
+                                description: The ARN of an AWS role to assume before
+                                  the login.
+                                type: string
+                              secretRef:
+                                description: Stored AWS access keys.
+                                properties:
+                                  accessKeyIDSecretRef:
+                                    description: The access key ID.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  secretAccessKeySecretRef:
+                                    description: The secret access key.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  sessionTokenSecretRef:
+                                    description: The session token of temporary credentials.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                type: object
+                              vaultAwsIamServerID:
+                                description: The value of the signed `X-Vault-AWS-IAM-Server-ID`
+                                  header.
+                                type: string
+                              vaultRole:
+                                description: The Vault role.
+                                type: string
+                            required:
+                            - vaultRole
+                            type: object
+                          jwt:
+                            description: Logs in with a JSON Web Token.
+                            properties:
+                              kubernetesServiceAccountToken:
+                                description: Requests a ServiceAccount token for each
+                                  login.
+                                properties:
+                                  audiences:
+                                    description: Audiences in addition to those of
+                                      `serviceAccountRef`. Defaults to `vault`.
+                                    items:
+                                      type: string
+                                    type: array
+                                  expirationSeconds:
+                                    description: The token's lifetime. Defaults to
+                                      600.
+                                    format: int64
+                                    type: integer
+                                  serviceAccountRef:
+                                    description: The ServiceAccount.
+                                    properties:
+                                      audiences:
+                                        description: Audiences of its token.
+                                        items:
+                                          type: string
+                                        type: array
+                                      name:
+                                        description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    required:
+                                    - name
+                                    type: object
+                                required:
+                                - serviceAccountRef
+                                type: object
+                              path:
+                                default: jwt
+                                description: The mount path of the auth method.
+                                type: string
+                              role:
+                                description: The Vault role. Defaults to the auth
+                                  method's default role.
+                                type: string
+                              secretRef:
+                                description: A stored token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - path
+                            type: object
                           kubernetes:
                             description: Logs in with the token of a ServiceAccount.
                             properties:
@@ -4241,6 +4618,42 @@ spec:
                                 secretRef] must be set
                               rule: '[has(self.serviceAccountRef),has(self.secretRef)].filter(x,x==true).size()
                                 == 1'
+                          ldap:
+                            description: Logs in as an LDAP user.
+                            properties:
+                              path:
+                                default: ldap
+                                description: The mount path of the auth method.
+                                type: string
+                              secretRef:
+                                description: The password.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              username:
+                                description: The name of the directory user.
+                                type: string
+                            required:
+                            - path
+                            - username
+                            type: object
                           namespace:
                             description: The namespace to log in to. Defaults to the
                               store's; an empty string is the root namespace.
@@ -4306,8 +4719,8 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: exactly one of the fields in [appRole tokenSecretRef
-                            userPass kubernetes] must be set
-                          rule: '[has(self.appRole),has(self.tokenSecretRef),has(self.userPass),has(self.kubernetes)].filter(x,x==true).size()
+                            userPass kubernetes ldap jwt cert iam gcp] must be set
+                          rule: '[has(self.appRole),has(self.tokenSecretRef),has(self.userPass),has(self.kubernetes),has(self.ldap),has(self.jwt),has(self.cert),has(self.iam),has(self.gcp)].filter(x,x==true).size()
                             == 1'
                       caBundle:
                         description: Base64-encoded PEM CA bundle that verifies the
@@ -4364,6 +4777,57 @@ spec:
                       server:
                         description: The server's URL, such as `https://openbao.example.com:8200`.
                         type: string
+                      tls:
+                        description: A client certificate for servers that require
+                          mutual TLS.
+                        properties:
+                          certSecretRef:
+                            description: The PEM certificate. The key defaults to
+                              `tls.crt`.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          keySecretRef:
+                            description: The PEM private key. The key defaults to
+                              `tls.key`.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
                       version:
                         default: v2
                         description: The version of the KV engine.
@@ -5402,7 +5866,8 @@ spec:
                                     type: object
                                 type: object
                               serviceAccountRef:
-                                description: Has no effect. Use `workloadIdentity`
+                                description: An error unless `secretRef` or `workloadIdentity`
+                                  is set. Use `workloadIdentity.serviceAccountRef`
                                   instead.
                                 properties:
                                   audiences:

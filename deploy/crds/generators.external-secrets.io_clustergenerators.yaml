@@ -2396,7 +2396,8 @@ spec:
                                         type: object
                                     type: object
                                   serviceAccountRef:
-                                    description: Has no effect. Use `workloadIdentity`
+                                    description: An error unless `secretRef` or `workloadIdentity`
+                                      is set. Use `workloadIdentity.serviceAccountRef`
                                       instead.
                                     properties:
                                       audiences:

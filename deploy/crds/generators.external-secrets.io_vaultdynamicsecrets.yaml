@@ -224,7 +224,8 @@ spec:
                                 type: object
                             type: object
                           serviceAccountRef:
-                            description: Has no effect. Use `workloadIdentity` instead.
+                            description: An error unless `secretRef` or `workloadIdentity`
+                              is set. Use `workloadIdentity.serviceAccountRef` instead.
                             properties:
                               audiences:
                                 description: Audiences of its token.

@@ -8,6 +8,9 @@ use serde_json::Value as Json;
 /// The group of the generators that upstream lacks.
 const OWN_GROUP: &str = "coffer.dev";
 
+/// The fields of an `openBao` store that upstream has only in `vault`.
+const OWN_FIELDS: [&str; 6] = ["tls", "auth.ldap", "auth.jwt", "auth.cert", "auth.iam", "auth.gcp"];
+
 /// Schema keywords that must be equal.
 const KEYWORDS: [&str; 14] = [
     "type",
@@ -63,7 +66,8 @@ pub(crate) fn compare(path: &str) -> anyhow::Result<()> {
     }
     println!("{} CRDs, {fields} fields, {} differences", shared.len(), differences.len());
     println!(
-        "not compared: the {} kinds of {OWN_GROUP}, the references to them, and the conditions of a ClusterGenerator",
+        "not compared: the {} kinds of {OWN_GROUP}, the references to them, the conditions of a ClusterGenerator, \
+         and the further logins of openBao",
         own.len()
     );
     anyhow::ensure!(0 < fields && differences.is_empty(), "the CRDs differ from {path}");
@@ -117,6 +121,9 @@ impl Comparison {
         for (step, ours) in children(ours) {
             match theirs.remove(&step) {
                 Some(theirs) => self.schema(&format!("{path}{step}"), ours, theirs),
+                None if OWN_FIELDS
+                    .iter()
+                    .any(|it| format!("{path}{step}").ends_with(&format!(".openBao.{it}"))) => {}
                 None => self.differences.push(format!("{path}{step}: not in upstream")),
             }
         }

@@ -1,21 +1,27 @@
-//! The features of a manifest that is valid for the External Secrets Operator (ESO), but works only under Coffer.
+//! The features of a manifest that work under Coffer, and not under the External Secrets Operator (ESO).
 //!
 //! The plan lists the objects that use one, and the hand-back reports them as at risk.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use coffer_model::annotations::generators::{EXPIRES, IDENTITY, LOGIN_NAMESPACE};
 use coffer_model::annotations::optional::{OPTIONAL, OptionalEntries};
 use coffer_model::{Labels, Object};
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::stores::Store;
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use serde::Serialize;
 
+use crate::context::view::View;
 use crate::generator::settings::Manifest;
 use crate::generator::{self, CLUSTER_GENERATORS};
 
 const STS: &str = "STSSessionToken";
+/// The fields of [`Feature::OpenBaoLogin`], as JSON pointers.
+const OPEN_BAO_FIELDS: [&str; 6] =
+    ["/auth/ldap", "/auth/jwt", "/auth/cert", "/auth/iam", "/auth/gcp", "/tls"];
 
 /// A feature that ESO lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -27,9 +33,11 @@ pub enum Feature {
     CentralLogin,
     /// A short-lived token through `coffer.dev/identity`, `coffer.dev/expires`, or the session of an IAM role.
     ShortLivedToken,
+    /// An `openBao` store with a login or a client certificate that ESO has only in `vault`.
+    OpenBaoLogin,
 }
 
-/// One use of a [`Feature`] by an ExternalSecret or a PushSecret.
+/// One use of a [`Feature`] by an ExternalSecret, a PushSecret or a store.
 #[derive(Debug, Clone, Serialize)]
 pub struct Extension {
     /// The object's kind.
@@ -44,7 +52,7 @@ pub struct Extension {
     pub detail: String,
 }
 
-/// An ExternalSecret or a PushSecret that is checked for features which ESO lacks.
+/// An object that is checked for features which ESO lacks.
 #[derive(Clone, Copy)]
 pub(crate) struct User<'a> {
     pub(crate) kind: &'a str,
@@ -102,6 +110,18 @@ pub(crate) async fn of_external_secret(
         found.extend(user.through_generator(api, kind, name).await.transpose());
     }
     found
+}
+
+/// The features that the cached stores use.
+pub(crate) fn of_stores(view: &View) -> Vec<Extension> {
+    let extension = |key: &ObjectKey, store: &Arc<Store>| {
+        let (_, spec) = store.provider.as_ref().ok().filter(|(provider, _)| provider == "openBao")?;
+        let field = OPEN_BAO_FIELDS.iter().find(|it| spec.pointer(it).is_some())?;
+        let field = field[1..].replace('/', ".");
+        let detail = format!("ESO's openBao lacks {field}; use the provider vault there");
+        Some(User { kind: store.key.kind(), key }.extension(Feature::OpenBaoLogin, detail))
+    };
+    [&view.caches.secret_stores, &view.caches.cluster_stores].map(|it| it.select("", extension)).concat()
 }
 
 /// The feature of a generator, with what ESO would do instead.

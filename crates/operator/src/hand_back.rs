@@ -18,8 +18,8 @@ use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
 use coffer_model::eso::generator::{OWN_GROUP, group_of};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
-use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::informer::Informer;
 use futures::FutureExt as _;
@@ -30,7 +30,7 @@ use serde_json::{Value as Json, json};
 
 use crate::api::lookup::list;
 use crate::api::object::{Meta, kept};
-use crate::context::caches::keep_secret;
+use crate::context::caches::{keep_secret, keep_store};
 use crate::context::metrics::Metrics;
 use crate::context::shared::FIELD_MANAGER;
 use crate::context::view::View;
@@ -151,9 +151,27 @@ pub fn run(config: OperatorConfig, dry_run: bool) -> BoxFuture<'static, Result<R
             items.push(Entry::new(EXTERNAL_SECRETS.kind, &object.key, result));
         }
         items.extend(pushes.into_iter().flatten());
+        items.extend(stores(&view, namespace).await?);
         Ok(Report { examined, items })
     }
     .boxed()
+}
+
+/// The stores that work only under Coffer, among those that the caller may list.
+async fn stores(view: &View, namespace: &str) -> Result<Vec<Entry<Outcome>>, ApiError> {
+    let caches = &view.caches;
+    for (resource, namespace, cache) in [
+        (&SECRET_STORES, namespace, &caches.secret_stores),
+        (&CLUSTER_SECRET_STORES, "", &caches.cluster_stores),
+    ] {
+        match list(view, resource, namespace, cache, keep_store).await {
+            Err(error) if error.code == 403 || error.is_not_found() => {}
+            result => result?,
+        }
+    }
+    let entry =
+        |it: Extension| Entry::new(&it.kind, &ObjectKey::new(&it.namespace, &it.name), at_risk(it.detail));
+    Ok(extensions::of_stores(view).into_iter().map(entry).collect())
 }
 
 /// Removes the finalizers that ESO 0.16 does not know, in `namespace` or in the whole cluster. That causes no refresh,

@@ -66,7 +66,7 @@ pub(super) const SUITES: &[Suite] = &[
     },
     Suite {
         arguments: "crds PATH",
-        method: "ESO's schemas, without the `conditions` of a ClusterGenerator",
+        method: "ESO's schemas, without the `conditions` of a ClusterGenerator and the further logins of `openBao`",
         package: None,
         paths: &["crates/resolver/src/fields/crds.jsonl", "deploy/crds"],
     },

@@ -480,7 +480,7 @@ fn definitions_of_the_external_secrets_operator_are_taken_and_their_rules_hold()
             bao(r#"{"auth":{},"caBundle":"YQ==","caProvider":{}}"#),
             [
                 "spec.provider.openBao: Invalid value: at most one of the fields in [caBundle caProvider] may be set",
-                "spec.provider.openBao.auth: Invalid value: exactly one of the fields in [appRole tokenSecretRef userPass kubernetes] must be set",
+                "spec.provider.openBao.auth: Invalid value: exactly one of the fields in [appRole tokenSecretRef userPass kubernetes ldap jwt cert iam gcp] must be set",
             ]
         );
     }

@@ -70,7 +70,8 @@ fn change(generator: &Resolved, present: Option<&[&SecretBytes]>) -> Option<&'st
                 "follows its algorithm, which older operators ignore; remove that field to keep SHA-1",
             ),
         "Password" => {
-            let (prefix, suffix) = (field("prefix"), field("suffix"));
+            let prefix = field("prefix");
+            let suffix = field("suffix");
             let has_both = |text: &str| text.starts_with(prefix) && text.ends_with(suffix);
             (!(prefix.is_empty() && suffix.is_empty()) && texts.is_none_or(|mut all| !all.any(has_both)))
                 .then_some("gets its prefix and suffix, which older operators ignore; remove them to keep the present form")

@@ -243,6 +243,7 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
             (&mut extensions, &mut changed_generators),
         )
         .await;
+        extensions.extend(extensions::of_stores(&view));
         let credentials = credentials::note(&view, &namespace).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());

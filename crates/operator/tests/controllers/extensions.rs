@@ -7,7 +7,7 @@ use crate::central_login::{CLUSTER_GENERATORS, ecr_generator};
 use crate::exchange::{WEBHOOKS, exchanging};
 use crate::optional::optional;
 use crate::target_world::{fixture, reading};
-use crate::world::{ES, generated, rehearse};
+use crate::world::{ES, STORES, generated, rehearse};
 
 #[tokio::test]
 async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks() {
@@ -35,6 +35,10 @@ async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks(
         world.api.put(plural, if plural == CLUSTER_GENERATORS { "" } else { "ns" }, name, generator);
         world.api.put(ES, "ns", name, generated(kind, name, "1h"));
     }
+    for method in ["jwt", "userPass"] {
+        let provider = json!({"openBao": {"server": "https://bao.test", "auth": {method: {}}}});
+        world.api.put(STORES, "ns", &method.to_lowercase(), json!({"spec": {"provider": provider}}));
+    }
     let selector = json!({"generatorRef": {"kind": "Webhook", "name": "exchange"}});
     world.api.put(
         "pushsecrets",
@@ -52,6 +56,7 @@ async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks(
         "ExternalSecret/optional OptionalEntries",
         "ExternalSecret/role ShortLivedToken",
         "PushSecret/push ShortLivedToken",
+        "SecretStore/jwt OpenBaoLogin",
     ];
     assert_eq!(Vec::from_iter(named), expected);
 

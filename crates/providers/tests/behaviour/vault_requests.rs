@@ -154,3 +154,29 @@ async fn open_bao_sends_extra_headers_but_none_of_its_own() {
     let own = server(&world, json!({"headers": {"X-Vault-Token": "other"}}));
     assert_eq!(world.open("openBao", &own).await.err().unwrap().message, "X-Vault-* headers are not allowed");
 }
+
+#[tokio::test]
+async fn open_bao_has_the_logins_of_vault() {
+    let world = World::default();
+    let secret = world.secret("login", "value", "made-up");
+    let keys = json!({"accessKeyIDSecretRef": secret, "secretAccessKeySecretRef": secret});
+    let file = json!({"type": "service_account", "client_email": "a@p.test", "private_key_id": "1", "private_key": SigningKey::shared().private_pem});
+    let key = json!({"secretAccessKeySecretRef": world.secret("gcp", "key", file.to_string())});
+    for (auth, path) in [
+        (json!({"ldap": {"username": "ann", "secretRef": secret}}), "/v1/auth/ldap/login/ann"),
+        (json!({"iam": {"vaultRole": "app", "secretRef": keys}}), "/v1/auth/aws/login"),
+        (json!({"gcp": {"role": "app", "secretRef": key}}), "/v1/auth/gcp/login"),
+    ] {
+        world.open("openBao", &server(&world, json!({"auth": auth}))).await.unwrap();
+        assert_eq!(world.network.reset()[0].uri().path(), path);
+    }
+}
+
+#[tokio::test]
+async fn a_google_login_that_names_a_service_account_never_uses_the_operators_identity() {
+    let world = World::default();
+    let auth = json!({"gcp": {"role": "app", "serviceAccountRef": world.service_account("app", &[], "jwt")}});
+    let error = world.open("vault", &server(&world, json!({"auth": auth}))).await.err().unwrap();
+    assert!(error.message.contains("move it into workloadIdentity"), "{error}");
+    assert!(world.network.reset().is_empty());
+}

@@ -1,7 +1,7 @@
 //! `openBao`: the KV engines of OpenBao.
 //!
 //! It is the client of [`crate::stores::vault`], except where ESO's `openBao` provider reads a manifest differently: a
-//! key never includes the mount path, and a search covers one folder.
+//! key never includes the mount path, and a search names its matches relative to its path.
 
 mod spec;
 
@@ -17,8 +17,8 @@ use super::vault::{self, Api, Leases, Mount, Vault, kv};
 use crate::client::Method;
 use crate::contract::{
     Address, Capabilities, Clients, Document, Evidence, FailureKind, Find, NameFilter, Operation,
-    PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, Scope, SecretMap,
-    SecretsClient, Selectors, StoreBackend, Tested, Validation, Witness, config,
+    OwnIdentity, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, Scope,
+    SecretMap, SecretsClient, Selectors, StoreBackend, Tested, Validation, Witness, config,
 };
 use crate::pattern::NamePattern;
 
@@ -51,6 +51,11 @@ impl StoreBackend for OpenBao {
 
     fn selectors(spec: &Spec) -> Selectors {
         spec.to_vault().map_or(Self::SELECTORS[0], |spec| Vault::selectors(&spec))
+    }
+
+    fn own_identity(spec: &Json) -> Option<OwnIdentity> {
+        // Unlike that of `vault`, this login never uses the token of the operator's pod.
+        Vault::own_identity(spec).filter(|_| spec["auth"]["kubernetes"].is_null())
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
@@ -104,16 +109,16 @@ impl SecretsClient for Client {
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let pattern = NamePattern::of(find).await?;
-        let folder = find.path.as_deref().unwrap_or_default();
-        let names = match self.engine.list(folder).await {
+        let root = find.path.as_ref().map(|path| format!("{path}/")).unwrap_or_default();
+        let keys = match self.engine.walk(root.clone()).await {
             // A folder exists only while it holds a secret.
             Err(ProviderError { kind: FailureKind::NotFound, .. }) => Vec::new(),
-            names => names?,
+            keys => keys?,
         };
-        let files = Vec::from_iter(names.into_iter().filter(|name| !name.ends_with('/')));
+        let names = Vec::from_iter(keys.iter().map(|key| key[root.len()..].to_owned()));
         let mut wanted = Vec::new();
-        for name in pattern.select(files).await? {
-            let key = format!("{folder}/{name}");
+        for name in pattern.select(names).await? {
+            let key = format!("{root}{name}");
             if self.engine.has_tags(&key, find).await? {
                 wanted.push((name, key));
             }
@@ -139,7 +144,8 @@ impl SecretsClient for Client {
             .and_then(|body| serde_json::from_slice(body.expose()).ok())
             .ok_or_else(|| failed(config("the mount does not exist")))?;
         let kind = info["data"]["type"].as_str().unwrap_or_default();
-        if kind != "kv" {
+        // As in `vault`, a store with `version: v1` can read any engine.
+        if mount.versioned && kind != "kv" {
             return Err(config(format!("expected mount type \"kv\" found {kind:?}")));
         }
         let found = info["data"]["options"]["version"].as_str().unwrap_or("1");

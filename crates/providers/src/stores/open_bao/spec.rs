@@ -10,10 +10,13 @@ use crate::contract::{Result, config};
 use crate::credentials::Trust;
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 use crate::stores::vault;
-use crate::stores::vault::spec::{AppRole, KubernetesAuth, UserPass};
+use crate::stores::vault::spec::{AppRole, Cert, ClientTls, Gcp, Iam, Jwt, KubernetesAuth, Ldap, UserPass};
 
 const ONE_CA: &str = "at most one of the fields in [caBundle caProvider] may be set";
 const OWN_HEADERS: &str = "X-Vault-* headers are not allowed";
+/// The login methods. ESO's `openBao` has only the first four.
+const METHODS: [&str; 9] =
+    ["appRole", "tokenSecretRef", "userPass", "kubernetes", "ldap", "jwt", "cert", "iam", "gcp"];
 
 /// Reads and writes secrets in a KV engine of OpenBao.
 #[derive(Deserialize, JsonSchema, Default, Clone)]
@@ -33,8 +36,10 @@ pub struct Spec {
     #[serde(flatten)]
     trust: Trust,
     /// How to log in. Omit it when a proxy adds the token.
-    #[schemars(extend("x-kubernetes-validations" = [exactly_one(&["appRole", "tokenSecretRef", "userPass", "kubernetes"])]))]
+    #[schemars(extend("x-kubernetes-validations" = [exactly_one(&METHODS)]))]
     auth: Option<Auth>,
+    /// A client certificate for servers that require mutual TLS.
+    tls: ClientTls,
     /// Extra headers for every request, except `X-Vault-*`.
     #[schemars(extend("x-kubernetes-validations" = [{
         "rule": "self.all(key, !key.lowerAscii().startsWith('x-vault-'))", "message": OWN_HEADERS,
@@ -58,6 +63,16 @@ struct Auth {
     /// Logs in with the token of a ServiceAccount.
     #[schemars(extend("x-kubernetes-validations" = [exactly_one(&["serviceAccountRef", "secretRef"])]))]
     kubernetes: Option<Kubernetes>,
+    /// Logs in as an LDAP user.
+    ldap: Option<Ldap>,
+    /// Logs in with a JSON Web Token.
+    jwt: Option<Jwt>,
+    /// Logs in with a TLS client certificate.
+    cert: Option<Cert>,
+    /// Logs in with an AWS identity, by default that of the operator's pod. The server needs its plugin.
+    iam: Option<Iam>,
+    /// Logs in with a Google Cloud identity, by default that of the instance. The server needs its plugin.
+    gcp: Option<Gcp>,
 }
 
 #[derive(Deserialize, JsonSchema, Default, Clone)]
@@ -79,7 +94,7 @@ struct Kubernetes {
 impl Spec {
     /// The equivalent `vault` spec.
     pub(super) fn to_vault(&self) -> Result<vault::Spec> {
-        let Self { server, path, version, namespace, trust, auth, headers } = self.clone();
+        let Self { server, path, version, namespace, trust, auth, tls, headers } = self.clone();
         if headers.keys().any(|name| name.to_lowercase().starts_with("x-vault-")) {
             return Err(config(OWN_HEADERS));
         }
@@ -88,26 +103,50 @@ impl Spec {
         }
         let path = if path.is_empty() { "kv".to_owned() } else { path };
         let auth = auth.map(Auth::into_vault).transpose()?;
-        Ok(vault::Spec { server, path, version, namespace, trust, auth, headers, ..vault::Spec::default() })
+        Ok(vault::Spec {
+            server,
+            path,
+            version,
+            namespace,
+            trust,
+            auth,
+            tls,
+            headers,
+            ..vault::Spec::default()
+        })
     }
 }
 
 impl Auth {
     fn into_vault(self) -> Result<vault::Auth> {
-        let Self { namespace, token_secret_ref, app_role, user_pass, kubernetes } = self;
+        let Self { namespace, token_secret_ref, app_role, user_pass, kubernetes, ldap, jwt, cert, iam, gcp } =
+            self;
         let kubernetes = kubernetes.map(Kubernetes::into_vault).transpose()?;
-        let methods =
-            [token_secret_ref.is_some(), app_role.is_some(), user_pass.is_some(), kubernetes.is_some()];
+        let methods: [bool; METHODS.len()] = [
+            app_role.is_some(),
+            token_secret_ref.is_some(),
+            user_pass.is_some(),
+            kubernetes.is_some(),
+            ldap.is_some(),
+            jwt.is_some(),
+            cert.is_some(),
+            iam.is_some(),
+            gcp.is_some(),
+        ];
         if methods.into_iter().filter(|set| *set).count() != 1 {
-            return Err(config("unsupported auth method"));
+            return Err(config(format!("auth needs exactly one of {}", METHODS.join(", "))));
         }
         Ok(vault::Auth {
             namespace,
             token_secret_ref,
             app_role,
-            user_pass,
             kubernetes,
-            ..vault::Auth::default()
+            ldap,
+            user_pass,
+            jwt,
+            cert,
+            iam,
+            gcp,
         })
     }
 }

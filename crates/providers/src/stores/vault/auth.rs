@@ -12,6 +12,8 @@ use crate::references::{SecretKeySelector, ServiceAccountSelector};
 const TOKEN_SECONDS: i64 = 600;
 const NO_ROLE_ID: &str = "invalid Auth.AppRole: neither `roleId` nor `roleRef` was supplied";
 const NO_JWT: &str = "neither `secretRef` nor `kubernetesServiceAccountToken` was supplied as token source for jwt authentication";
+const GCP_ACCOUNT: &str = "auth.gcp.serviceAccountRef cannot be applied; move it into workloadIdentity, or remove it to \
+                           log in as the operator";
 
 /// What a login sends. No `Debug`: the body holds credentials.
 pub(crate) struct Login {
@@ -140,6 +142,10 @@ impl Auth {
             }
             Self { cert: Some(cert), .. } => Login::new(&cert.path, "cert", json!({"name": cert.vault_role})),
             Self { iam: Some(iam), .. } => Login::new(&iam.path, "aws", iam.body(context).await?),
+            Self {
+                gcp: Some(Gcp { service_account_ref: Some(_), secret_ref: None, workload_identity: None, .. }),
+                ..
+            } => return Err(config(GCP_ACCOUNT)),
             Self { gcp: Some(gcp), .. } => Login::new(&gcp.path, "gcp", gcp.body(context, server).await?),
             _ => return Err(config("cannot initialize Vault client: no valid auth method specified")),
         };

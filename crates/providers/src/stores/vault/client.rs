@@ -134,7 +134,7 @@ impl Client {
     }
 
     /// The entries of one folder. Subfolders end with a slash.
-    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>> {
+    async fn list(&self, folder: &str) -> Result<Vec<String>> {
         let request =
             self.api.request(Method::GET, &self.mount.literal_metadata(folder)?)?.query("list", "true");
         let body = self.api.read("ListSecrets", request).await.map_err(|error| error.context(READ_FAILED))?;
@@ -186,7 +186,7 @@ impl Client {
     }
 
     /// The names of all secrets below `root`.
-    async fn walk(&self, root: String) -> Result<Vec<String>> {
+    pub(crate) async fn walk(&self, root: String) -> Result<Vec<String>> {
         let mut folders = vec![(root, 0)];
         let mut names = Vec::new();
         let mut listed = 0;

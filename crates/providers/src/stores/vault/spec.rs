@@ -220,7 +220,6 @@ pub(crate) struct Gcp {
     pub(super) secret_ref: Option<gcp::SecretRef>,
     /// A ServiceAccount that is bound to a Google service account.
     pub(super) workload_identity: Option<gcp::WorkloadIdentity>,
-    /// Has no effect. Use `workloadIdentity` instead.
-    #[serde(rename = "serviceAccountRef")]
-    _service_account_ref: Option<ServiceAccountSelector>,
+    /// An error unless `secretRef` or `workloadIdentity` is set. Use `workloadIdentity.serviceAccountRef` instead.
+    pub(super) service_account_ref: Option<ServiceAccountSelector>,
 }

@@ -266,7 +266,7 @@ async fn metadata_and_searches_follow_a_key_that_repeats_the_mount() {
 }
 
 #[tokio::test]
-async fn open_bao_reads_paths_and_metadata_and_searches_one_folder_by_tags() {
+async fn open_bao_reads_paths_and_metadata_and_searches_subfolders_by_tags() {
     let (world, server) = (World::default(), Server::shared());
     engine(&world, &server, "bao-tags", &["app/one", "app/two", "app/sub/three"]).await;
     let clients = world.open("openBao", &server.spec(&world, "bao-tags", 2)).await.unwrap();
@@ -283,7 +283,7 @@ async fn open_bao_reads_paths_and_metadata_and_searches_one_folder_by_tags() {
         let find = Find { path: Some("app".to_owned()), tags: strings(tags), ..Find::default() };
         Vec::from_iter(clients.reader.get_all_secrets(&find).await.unwrap().into_keys())
     };
-    assert_eq!(keys(&[]).await, ["one", "pushed", "two"]);
+    assert_eq!(keys(&[]).await, ["one", "pushed", "sub/three", "two"]);
     assert_eq!(keys(&[("managed-by", "external-secrets")]).await, ["pushed"]);
 }
 

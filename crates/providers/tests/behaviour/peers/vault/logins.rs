@@ -44,9 +44,10 @@ async fn passwords_and_certificates_log_in() {
     server.put("auth/cert/certs/app", json!({"certificate": server.pem("ca.crt"), "token_policies": "app"}));
     let [certificate, key] =
         ["admin.crt", "admin.key"].map(|file| world.secret("tls", file, server.pem(file)));
-    for role in ["", "app"] {
+    for (provider, role) in [("vault", ""), ("vault", "app"), ("openBao", "app")] {
         server
-            .assert_login(
+            .assert_login_with(
+                provider,
                 &world,
                 json!({"cert": {"vaultRole": role, "clientCert": certificate, "secretRef": key}}),
             )
@@ -66,12 +67,10 @@ async fn jwts_log_in() {
     let role =
         json!({"role_type": "jwt", "user_claim": "sub", "bound_audiences": "vault", "token_policies": "app"});
     server.put("auth/jwt/role/app", role);
-    server
-        .assert_login(
-            &world,
-            json!({"jwt": {"role": "app", "secretRef": world.secret("jwt", "token", &token)}}),
-        )
-        .await;
+    let stored = json!({"jwt": {"role": "app", "secretRef": world.secret("jwt", "token", &token)}});
+    for provider in ["vault", "openBao"] {
+        server.assert_login_with(provider, &world, stored.clone()).await;
+    }
     let source = json!({"serviceAccountRef": world.service_account("app", &[], &token)});
     server
         .assert_login(&world, json!({"jwt": {"role": "app", "kubernetesServiceAccountToken": source}}))

@@ -131,7 +131,11 @@ impl Server {
     }
 
     pub(crate) async fn assert_login(&self, world: &World, auth: Json) {
-        let clients = world.open("vault", &self.login_spec(auth)).await.unwrap();
+        self.assert_login_with("vault", world, auth).await;
+    }
+
+    pub(crate) async fn assert_login_with(&self, provider: &str, world: &World, auth: Json) {
+        let clients = world.open(provider, &self.login_spec(auth)).await.unwrap();
         assert_eq!(crate::world::read(&clients, "proof", "value").await.unwrap(), "logged in");
     }
 

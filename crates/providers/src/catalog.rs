@@ -16,7 +16,7 @@ pub struct Entry {
     pub name: &'static str,
     /// Whether this build has it.
     pub status: Status,
-    /// What a store reports in `status.capabilities`. As in ESO, `doppler` reports `ReadOnly` and can push.
+    /// What a store reports in `status.capabilities`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capabilities: Option<&'static str>,
     /// The operations that it supports.

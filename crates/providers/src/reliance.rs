@@ -61,7 +61,8 @@ async fn is_selected(identity: &OwnIdentity, context: &ProviderContext) -> Optio
             selects(context.secret_text(&parse(reference, identity.field).ok()?).await.ok()?.expose())
         }
         Some(Condition::ConfigMap(reference, selects)) => {
-            let (name, key) = (reference["name"].as_str()?, reference["key"].as_str()?);
+            let name = reference["name"].as_str()?;
+            let key = reference["key"].as_str()?;
             selects(&context.config_map_key(None, name, key).await.ok()?)
         }
     })

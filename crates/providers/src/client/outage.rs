@@ -68,7 +68,8 @@ impl Outage {
         digest: impl Fn() -> u64,
         clock: &dyn Clock,
     ) -> Result<Probe, ProviderError> {
-        let (arrived, earlier_probes) = (clock.monotonic(), self.state.lock().started_probes);
+        let arrived = clock.monotonic();
+        let earlier_probes = self.state.lock().started_probes;
         loop {
             let changed = self.changed.notified();
             let wait = {
@@ -80,7 +81,8 @@ impl Outage {
                 if earlier_probes < *last_failed_probe {
                     return Err(down.error.clone());
                 }
-                let (now, start) = (clock.monotonic(), down.next_probe.min(arrived + LONGEST_WAIT));
+                let now = clock.monotonic();
+                let start = down.next_probe.min(arrived + LONGEST_WAIT);
                 if start <= now {
                     down.probes = down.probes.saturating_add(1);
                     down.next_probe = now + backoff(FIRST_GAP, LONGEST_GAP, down.probes);

@@ -4,7 +4,8 @@ use super::{METADATA_DISABLED, ProviderError};
 
 /// The operator's environment variables that hold no identity, and that stores of isolated namespaces may therefore
 /// use. Any other one is hidden from them, so that a new login method is safe by default.
-const SETTINGS: [&str; 26] = [
+const SETTINGS: [&str; 27] = [
+    "AKEYLESS_URL",
     "AWS_CA_BUNDLE",
     "AWS_DEFAULT_REGION",
     "AWS_MAX_ATTEMPTS",

@@ -69,6 +69,12 @@ pub trait SecretWriter: Send + Sync {
         self.recognizes_values()
     }
 
+    /// Whether a read of a remote key is harmless, and leads to where a push to that key writes. A webhook's method and
+    /// templates may describe only the write.
+    fn is_read_back(&self) -> bool {
+        true
+    }
+
     /// Whether two pushes to one address certainly replace each other. For a webhook they may not, because the body
     /// can distinguish them.
     fn has_exact_addresses(&self) -> bool {

@@ -60,7 +60,7 @@ struct Check {
 /// Parses the URL of a server that a login can be tried on.
 pub fn parse(url: &str) -> Result<Parsed> {
     let url = url.trim();
-    let (scheme, _) = url.split_once("://").filter(|(scheme, _)| !scheme.contains(':')).unwrap_or_default();
+    let (scheme, _) = url::split_scheme(url);
     CHECKS.iter().find_map(|check| (check.parse)(scheme, url)).unwrap_or_else(|| {
         let mut known = Vec::from_iter(CHECKS.iter().flat_map(|it| it.schemes).map(|it| format!("{it}://")));
         let last = known.pop().unwrap_or_default();

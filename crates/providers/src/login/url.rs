@@ -1,4 +1,6 @@
 //! Splits the URL of a login. It may contain a password, so no error quotes it.
+//!
+//! A web URL parser would misread what database clients accept, such as a `#` in a password.
 
 use percent_encoding::percent_decode_str;
 
@@ -16,7 +18,7 @@ pub(super) struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     pub(super) fn of(url: &'a str) -> Result<Self> {
-        let (_, rest) = url.split_once("://").unwrap_or_default();
+        let (_, rest) = split_scheme(url);
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         if login.contains(['/', '?']) {
             return Err(config("the URL has a \"/\", \"?\" or \"@\" that must be percent-encoded"));
@@ -38,6 +40,11 @@ impl<'a> Parts<'a> {
         let (username, password) = self.login.split_once(':').unwrap_or_else(|| alone(self.login));
         Ok((!self.login.is_empty()).then_some(Credential::new(decode(username)?, decode(password)?.into())))
     }
+}
+
+/// The scheme of `url` and what follows its `://`. Both are empty if it has none.
+pub(super) fn split_scheme(url: &str) -> (&str, &str) {
+    url.split_once("://").filter(|(scheme, _)| !scheme.contains(':')).unwrap_or_default()
 }
 
 pub(super) fn decode(text: &str) -> Result<String> {

@@ -305,3 +305,33 @@ async fn the_404_of_a_proxy_is_no_absence() {
         assert_eq!(read(&clients, "db", "").await.unwrap_err().kind, FailureKind::Retryable);
     }
 }
+
+#[tokio::test]
+async fn a_report_reads_no_dynamic_secret() {
+    let api = Api::new("api_key", Akeyless::ACCESS_KEY);
+    api.seed("static", b"value");
+    api.server.mock().set("dynamic", "DYNAMIC_SECRET", json!({"user": "a"}));
+    assert!(!api.world.report_skips("akeyless", &api.spec(), "static").await);
+    assert!(api.world.report_skips("akeyless", &api.spec(), "dynamic").await);
+    assert!(api.server.requests().iter().all(|it| !it.request.path.contains("dynamic")));
+}
+
+#[tokio::test]
+async fn the_operators_url_applies_to_a_store_without_one() {
+    let mut api = Api::new("api_key", Akeyless::ACCESS_KEY);
+    let hosts = ["api.akeyless.io", "api.eu.akeyless.io", "api-akeyless.x.secondfront.com", "vault.test"];
+    for host in hosts {
+        api.world.network.route(host, |_| Response::new(400, ""));
+    }
+    for (url, variable, host) in [
+        ("", "", hosts[0]),
+        ("", "vault.eu.akeyless.io", hosts[1]),
+        ("https://vault-akeyless.x.secondfront.com/ui", "", hosts[2]),
+        ("https://vault.test", "vault.eu.akeyless.io", hosts[3]),
+    ] {
+        api.world.environment.variables.insert("AKEYLESS_URL".to_owned(), variable.to_owned());
+        let spec = json!({"akeylessGWApiURL": url, "authSecretRef": api.auth});
+        read(&api.world.open("akeyless", &spec).await.unwrap(), "a", "").await.unwrap_err();
+        assert_eq!(api.world.network.reset()[0].uri().host(), Some(host));
+    }
+}

@@ -271,3 +271,13 @@ async fn a_push_does_not_choose_between_folders_of_one_name() {
     );
     assert_eq!(api.stored("new"), None);
 }
+
+#[tokio::test]
+async fn a_report_checks_out_no_managed_account() {
+    for (retrieval, is_skipped) in [("SECRET", false), ("MANAGED_ACCOUNT", true)] {
+        let api = api(retrieval, "3.1");
+        api.seed("root", b"word");
+        assert_eq!(api.world.report_skips("beyondtrust", &api.spec, "db/root").await, is_skipped);
+        assert!(api.server.requests().iter().all(|it| !it.request.path.contains("/Requests")));
+    }
+}

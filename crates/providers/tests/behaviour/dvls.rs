@@ -1,6 +1,6 @@
 //! The Devolutions Server provider against a mock API.
 
-use coffer_providers::contract::{FailureKind, ProviderError};
+use coffer_providers::contract::{FailureKind, Found, ProviderError};
 use coffer_sim::mocks::dvls::Dvls;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -173,4 +173,16 @@ async fn without_a_vault_a_key_starts_with_the_name_of_one() {
         assert_eq!(read(&clients, key, "").await.unwrap_err().kind, FailureKind::Config, "{key}");
     }
     assert_eq!(read(&clients, "shop/cache", "").await, Err(ProviderError::not_found()));
+}
+
+#[tokio::test]
+async fn a_password_that_the_server_withholds_is_not_absent() {
+    let api = api();
+    let clients = api.0.open("dvls", &api.spec()).await.unwrap();
+    for (data, expected) in
+        [(json!({"username": "ada"}), Found::Foreign), (json!({"password": ""}), Found::Absent)]
+    {
+        api.1.mock().add("", "db", "Default", &data);
+        assert_eq!(Entry::new(&clients, "db", "").inspect(b"new").await, Ok(expected));
+    }
 }

@@ -158,3 +158,13 @@ async fn each_type_yields_its_own_values() {
         assert!(read(&clients, key, property).await.unwrap_err().to_string().contains(message), "{message}");
     }
 }
+
+#[tokio::test]
+async fn a_report_reads_no_iam_credentials() {
+    let instance = instance();
+    instance.seed("db", b"value");
+    instance.server.mock().put("iam_credentials", "key", json!({"api_key": "k"}));
+    assert!(!instance.world.report_skips("ibm", &instance.spec(), "shop/arbitrary/db").await);
+    assert!(instance.world.report_skips("ibm", &instance.spec(), "shop/iam_credentials/key").await);
+    assert!(instance.server.requests().iter().all(|it| !it.request.path.contains("iam_credentials")));
+}

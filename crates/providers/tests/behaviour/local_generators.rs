@@ -121,9 +121,12 @@ async fn one_time_passwords_match_rfc_6238_and_eso() {
 #[tokio::test]
 async fn a_one_time_password_has_the_hash_that_its_spec_names() {
     // The seeds and codes of RFC 6238, appendix B.
-    for (algorithm, length, token) in
-        [("SHA256", 32, Some("46119246")), ("sha512", 64, Some("90693936")), ("md5", 20, None)]
-    {
+    for (algorithm, length, token) in [
+        ("SHA256", 32, Some("46119246")),
+        ("sha512", 64, Some("90693936")),
+        ("sha512_256", 32, None),
+        ("md5", 20, None),
+    ] {
         let world = World::default();
         let seed = data_encoding::BASE32.encode(&b"1234567890".repeat(7)[..length]);
         let spec = json!({"secret": world.secret("otp", "seed", seed), "length": 8, "when": "1970-01-01T00:00:59Z", "algorithm": algorithm});

@@ -63,8 +63,8 @@ impl Suite<'_> {
             [Found::Foreign, Found::Foreign] if self.has(Feature::Opaque) => {}
             _ => panic!("the pushed value and another one are {found:?}"),
         }
-        // A webhook's templates decide whether a read returns what was pushed.
-        let recognizes = !self.has(Feature::Opaque) && self.subject.key() != "webhook";
+        // A webhook's templates and the permissions in Devolutions Server decide whether a read returns what was pushed.
+        let recognizes = !self.has(Feature::Opaque) && !["webhook", "dvls"].contains(&self.subject.key());
         assert_eq!(entry.writer.recognizes_values(), recognizes, "{}", self.subject.key());
 
         let mut elsewhere = [address.clone(), address.clone(), address];

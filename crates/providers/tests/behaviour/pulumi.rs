@@ -164,3 +164,19 @@ async fn an_object_or_a_list_has_none_of_pulumis_wrappers() {
         json!({"db": expected})
     );
 }
+
+#[tokio::test]
+async fn a_report_opens_no_environment_that_may_run_a_provider() {
+    for (definition, is_skipped) in [
+        ("imports: []\nvalues: {a: b}", false),
+        ("imports: [base]\nvalues: {a: b}", true),
+        ("values: {a: b, aws: {login: {'fn::open::aws-login': {}}}}", true),
+        ("values: {a: b, c: ['${environments.shop.base.login}']}", true),
+        ("values: {a: &b b, c: *b}", true),
+    ] {
+        let api = with_token();
+        api.server.mock().definition = definition.to_owned();
+        assert_eq!(api.world.report_skips("pulumi", &api.spec(), "a").await, is_skipped, "{definition}");
+        assert_eq!(api.server.requests().iter().all(|it| it.request.method == "GET"), is_skipped);
+    }
+}

@@ -290,3 +290,14 @@ async fn an_address_follows_the_values_of_secrets_other_than_credentials() {
     }
     assert!(addresses[0] == addresses[1] && addresses[1] != addresses[2]);
 }
+
+#[tokio::test]
+async fn a_report_sends_only_a_safe_method() {
+    let world = World::default();
+    world.network.route("hook.test", |_| Response::new(200, "value"));
+    for (method, is_skipped) in [("", false), ("GET", false), ("POST", true), ("PUT", true)] {
+        let spec = json!({"url": "https://hook.test/{{ .remoteRef.key }}", "method": method, "result": {}});
+        assert_eq!(world.report_skips("webhook", &spec, "a").await, is_skipped, "{method}");
+        assert_eq!(world.network.reset().is_empty(), is_skipped);
+    }
+}

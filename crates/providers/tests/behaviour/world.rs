@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Access, AccessError, Address, Ambient, Calls, Clients, Destination, Found, Generated, GeneratorKind,
-    ProviderContext, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap,
-    SecretWriter, ServiceAccount, Services, SourceSecret, StaticEnvironment,
+    Access, AccessError, Address, Ambient, Calls, Cause, Clients, Destination, Found, Generated,
+    GeneratorKind, ProviderContext, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope,
+    SecretMap, SecretWriter, ServiceAccount, Services, SourceSecret, StaticEnvironment,
 };
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
@@ -74,6 +74,15 @@ impl World {
         let provider = registry::store(key).unwrap();
         provider.check(spec, &scope(false, NAMESPACE))?;
         provider.open(spec, &self.context()).await
+    }
+
+    /// Reads `key` as a report does, and returns whether the store has declined because that could issue a credential.
+    #[allow(dead_code, reason = "other test targets include this file and do not call it")]
+    pub(crate) async fn report_skips(&self, provider: &str, spec: &Json, key: &str) -> bool {
+        let clients =
+            registry::store(provider).unwrap().open(spec, &self.context().read_only()).await.unwrap();
+        let result = read(&clients, key, "").await;
+        result.inspect_err(|error| assert!(error.is(Cause::WouldIssue), "{error}")).is_err()
     }
 }
 

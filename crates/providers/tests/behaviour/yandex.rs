@@ -122,7 +122,11 @@ mod lockbox {
         cloud.spec["fetching"] = json!({"byName": {"folderID": "folder"}});
         old.remote.key = "name-id".to_owned();
         let clients = cloud.world.open(cloud.key(), &cloud.spec).await.unwrap();
-        assert_eq!(clients.reader.get_secret(&old).await.unwrap().expose(), br#"{"entry":"PG9sZD4="}"#);
+        assert_eq!(
+            clients.reader.get_secret(&old).await.unwrap().expose(),
+            br#"{"entry":"\u003cold\u003e"}"#
+        );
+        assert_eq!(read(&clients, "name-id", "").await.unwrap(), r#"{"entry":"/w=="}"#);
         cloud.world.network.inject(0..1, Ok(Response::grpc(&())));
         clients.reader.get_secret_map(&old).await.expect_err("an empty message is not an empty secret");
     }

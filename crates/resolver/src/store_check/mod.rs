@@ -153,8 +153,8 @@ async fn check(config: &Config, access: Arc<dyn Access>, holds: &FieldHolds, sto
                 calls: Arc::new(Uncounted),
                 retry: Some(RetrySettings { max_retries: Some(0), interval: None }),
             };
-            let context =
-                ProviderContext::new(scope, base, log.ambient(&config.ambient, config.ambient_credentials));
+            let ambient = log.ambient(&config.ambient, config.ambient_credentials);
+            let context = ProviderContext::new(scope, base, ambient).read_only();
             let ending = attempt(&*provider, &spec, &context, &log).await;
             if context.is_per_namespace() {
                 warnings

@@ -578,6 +578,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.version_prefix()
     }
 
+    fn is_read_back(&self) -> bool {
+        self.writer.is_read_back()
+    }
+
     fn has_exact_addresses(&self) -> bool {
         self.writer.has_exact_addresses()
     }

@@ -14,9 +14,14 @@ use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{lifetime_until, text};
 
+/// The start and the end of the host names whose API has `api` in place of `vault`.
+const VAULT_HOSTS: [(&str, &str); 2] = [("vault.", ".akeyless.io"), ("vault-akeyless.", ".secondfront.com")];
+
 pub(super) struct Api {
     http: HttpClient,
     pub(super) spec: Spec,
+    /// The URL of the API or of a gateway, without a trailing slash.
+    pub(super) url: String,
     pub(super) access_id: SecretBytes,
     pub(super) context: ProviderContext,
     session: TokenCache<Session>,
@@ -47,6 +52,7 @@ impl Api {
         let session = TokenCache::new(context.clock().clone());
         Ok(Self {
             http,
+            url: api_url(spec.url(context.variable("AKEYLESS_URL")))?,
             spec,
             access_id,
             context: context.clone(),
@@ -57,7 +63,7 @@ impl Api {
 
     /// Sends an empty command to the configured URL.
     pub(super) async fn probe(&self) -> Result<Response> {
-        let request = Request::post(self.spec.url()).header("content-type", "application/json");
+        let request = Request::post(&self.url).header("content-type", "application/json");
         self.http.send("Probe", request.header("content-length", "0")).await
     }
 
@@ -100,7 +106,7 @@ impl Api {
     /// Returns the base URL of commands. A gateway serves this version of the API either at the configured URL or
     /// at `/v2`.
     async fn base(&self) -> Result<String> {
-        let url = self.spec.url();
+        let url = self.url.as_str();
         if url == PUBLIC_API
             || url.ends_with("/v2")
             || String::from_utf8_lossy(self.probe().await?.body.expose()).contains("unknown command")
@@ -120,6 +126,20 @@ impl Session {
             || matches!(command, "describe-item" | "list-items");
         Ok(Request::post(format!("{}/{command}", self.base)).json(&body).execute_once(!repeatable))
     }
+}
+
+/// The API for a configured address. That may lack its scheme, or name the vault of one of Akeyless's own regions.
+pub(super) fn api_url(address: &str) -> Result<String> {
+    let address = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
+    let invalid = || config("invalid akeyless GW API URL");
+    let mut url = coffer_http::request_url(&address).map_err(|_| invalid())?;
+    let host = url.host_str().unwrap_or_default();
+    let is_vault = VAULT_HOSTS.iter().any(|(start, end)| host.starts_with(start) && host.ends_with(end));
+    if !is_vault {
+        return Ok(address.trim_end_matches('/').to_owned());
+    }
+    url.set_host(Some(&host.replacen("vault", "api", 1))).map_err(|_| invalid())?;
+    Ok(url.origin().ascii_serialization())
 }
 
 /// The scheme, host and port of `url`.

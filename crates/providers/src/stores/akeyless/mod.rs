@@ -43,7 +43,7 @@ impl StoreBackend for Akeyless {
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
-        api::origin(spec.url())?;
+        api::api_url(spec.url(None))?;
         if let Some(jwt) = &spec.auth.jwt_auth {
             return check_jwt(&spec.auth, jwt, scope);
         }
@@ -72,7 +72,7 @@ impl StoreBackend for Akeyless {
     }
 
     fn endpoint(spec: &Spec) -> Option<String> {
-        Some(spec.url().to_owned())
+        api::api_url(spec.url(None)).ok()
     }
 
     fn own_identity(spec: &serde_json::Value) -> Option<OwnIdentity> {

@@ -15,7 +15,7 @@ const NO_AUDIENCE: &str = "serviceAccountRef.audiences must be set to the Akeyle
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Spec {
-    /// The URL of the API or of a gateway.
+    /// The URL of the API or of a gateway. If it is empty, the operator's `AKEYLESS_URL` or the public API applies.
     #[serde(rename = "akeylessGWApiURL")]
     url: String,
     /// Credentials of an auth method.
@@ -123,7 +123,9 @@ impl Jwt {
 
 impl Spec {
     /// The configured URL, without a trailing slash.
-    pub(super) fn url(&self) -> &str {
-        if self.url.is_empty() { PUBLIC_API } else { self.url.trim_end_matches('/') }
+    /// The address in the store, or else the operator's `default`, or else that of the public API.
+    pub(super) fn url<'a>(&'a self, default: Option<&'a str>) -> &'a str {
+        let addresses = [self.url.trim(), default.unwrap_or_default().trim()];
+        addresses.into_iter().find(|it| !it.is_empty()).unwrap_or(PUBLIC_API)
     }
 }

@@ -74,7 +74,7 @@ impl SecretWriter for Api {
     }
 
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
-        let backend = backend("akeyless", &origin(self.spec.url())?, &[]);
+        let backend = backend("akeyless", &origin(&self.url)?, &[]);
         let address =
             Address::new(backend, format!("/{}", remote.key.trim_start_matches('/')), &remote.property);
         // All accounts share the public API. One account has many access IDs, so an ID does not name it.

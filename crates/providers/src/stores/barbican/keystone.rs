@@ -92,7 +92,8 @@ async fn credentials(spec: &Spec, context: &ProviderContext) -> Result<Json> {
         _ => name.value.clone().into(),
     };
     let secret = context.secret(secret).await?;
-    let (name, secret) = (utf8(&name)?, utf8(&secret)?);
+    let name = utf8(&name)?;
+    let secret = utf8(&secret)?;
 
     match method {
         // An application credential has its own scope, and Keystone rejects a request for one.

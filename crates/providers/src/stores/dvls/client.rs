@@ -144,10 +144,6 @@ impl SecretsClient for Api {
 
 #[async_trait]
 impl SecretWriter for Api {
-    fn recognizes_values(&self) -> bool {
-        true
-    }
-
     fn check_property(&self, property: &str) -> Result<()> {
         if property == "password" { Ok(()) } else { reject_property(property) }
     }
@@ -192,11 +188,12 @@ impl SecretWriter for Api {
             Err(ProviderError { kind: FailureKind::NotFound, .. }) => return Ok(Found::Absent),
             target => target?.1,
         };
-        if !has_password(&entry) {
-            return Ok(Found::Foreign);
-        }
-        let password = entry["data"]["password"].as_str().filter(|password| !password.is_empty());
-        Ok(Found::by_value(push, password.map(str::as_bytes)))
+        Ok(match entry["data"]["password"].as_str().filter(|_| has_password(&entry)) {
+            // The entry may have a password that the login is not allowed to view.
+            None => Found::Foreign,
+            Some("") => Found::Absent,
+            Some(password) => Found::by_value(push, Some(password.as_bytes())),
+        })
     }
 
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
@@ -210,7 +207,7 @@ impl Api {
         if !has_password(&entry) {
             return Err(config(format!("cannot set secret for credential subtype {}", entry["subType"])));
         }
-        if entry["data"]["password"].as_str().unwrap_or_default() == password {
+        if entry["data"]["password"] == password {
             return Ok(());
         }
         entry["data"]["password"] = password.into();

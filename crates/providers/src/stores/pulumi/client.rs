@@ -140,6 +140,10 @@ impl Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
+        if self.context.is_read_only() && definition::may_issue(utf8(&self.definition().await?.0)?) {
+            self.context
+                .allow_effect("opening an environment with providers or imports can issue a credential")?;
+        }
         let request = Request::post(format!("{}/open", self.url)).header("content-length", "0");
         let opened = self.call("OpenEnvironment", request.idempotent(true)).await?;
         let session = segment(opened.json::<Json>()?["id"].as_str().ok_or_else(|| opened.malformed())?)?;

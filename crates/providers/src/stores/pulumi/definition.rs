@@ -1,4 +1,4 @@
-//! Sets one value in an environment's YAML definition.
+//! Examines and edits an environment's YAML definition.
 //!
 //! Unquoted scalars are copied as written, because decoding them could change their type.
 
@@ -59,6 +59,11 @@ pub(super) fn stored(definition: &str, key: &str) -> Result<Stored> {
         (None, Node::Scalar { text, .. }) => Stored::Open(Slot::String(text.replace("$$", "$"))),
         (None, _) => Stored::Open(Slot::Other),
     })
+}
+
+/// Whether opening the environment may run a provider, in this `definition` or in one that it imports.
+pub(super) fn may_issue(definition: &str) -> bool {
+    parse(definition).is_none_or(|root| root.has_imports() || root.opens_provider())
 }
 
 fn root(definition: &str) -> Result<Node> {
@@ -135,6 +140,23 @@ impl Node {
         match &members[..] {
             [(name, argument)] if name.text() == Some(function) => Some(argument),
             _ => None,
+        }
+    }
+
+    fn has_imports(&self) -> bool {
+        let Self::Map(members) = self else { return false };
+        let is_filled = |node: &Self| matches!(node, Self::List(items) if !items.is_empty());
+        members.iter().any(|(name, value)| name.text() == Some("imports") && is_filled(value))
+    }
+
+    /// Whether this calls `fn::open`, or refers to another environment, which may.
+    fn opens_provider(&self) -> bool {
+        match self {
+            Self::Scalar { text, .. } => text.contains("${environments"),
+            Self::List(items) => items.iter().any(Self::opens_provider),
+            Self::Map(members) => members.iter().any(|(name, value)| {
+                name.text().is_some_and(|it| it.starts_with("fn::open")) || value.opens_provider()
+            }),
         }
     }
 

@@ -8,8 +8,9 @@ use super::endpoint::{Endpoint, Operation};
 use super::select;
 use crate::budget::{self, Budget};
 use crate::contract::{
-    Address, Destination, Document, FailureKind, Found, Leftover, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config, reject_property,
+    Address, Destination, Document, FailureKind, Found, Leftover, ProviderContext, ProviderError, Push,
+    PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    reject_property,
 };
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
@@ -20,6 +21,7 @@ pub(super) struct Client {
     /// The template of the JSONPath that selects from a response.
     pub(super) json_path: String,
     pub(super) namespace: String,
+    pub(super) context: ProviderContext,
 }
 
 impl Client {
@@ -33,6 +35,10 @@ impl Client {
     }
 
     async fn read(&self, remote: &RemoteRef) -> Result<Document> {
+        if !self.endpoint.has_safe_method() {
+            self.context
+                .allow_effect("a request with the store's method can issue or change a credential")?;
+        }
         self.endpoint.call(Operation::Read, self.variables(remote)).await.map(Document::new)
     }
 
@@ -96,6 +102,11 @@ impl SecretsClient for Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn is_read_back(&self) -> bool {
+        let uses = |variable| self.endpoint.is_selected_by(variable);
+        self.endpoint.has_safe_method() && (uses("key") || !uses("remoteKey")) && !uses("secretKey")
+    }
+
     fn has_exact_addresses(&self) -> bool {
         !self.endpoint.has_body()
     }

@@ -213,6 +213,12 @@ impl Endpoint {
         })
     }
 
+    /// Whether a read uses a method that HTTP defines as changing nothing.
+    pub(super) fn has_safe_method(&self) -> bool {
+        let method = &self.templates.spec.method;
+        method.is_empty() || method.parse().is_ok_and(|it: Method| it.is_safe())
+    }
+
     pub(super) fn has_body(&self) -> bool {
         !self.templates.spec.body.is_empty()
     }

@@ -71,6 +71,7 @@ impl StoreBackend for Webhook {
             .await?,
             json_path: spec.result.json_path,
             namespace: context.namespace(None)?.to_owned(),
+            context: context.clone(),
         }))
     }
 

@@ -33,7 +33,8 @@ impl WorkloadIdentity {
     }
 
     pub(super) async fn exchange(&self, http: &HttpClient, context: &ProviderContext) -> Result<Grant> {
-        let (url, account) = (self.checked_url()?, &self.service_account_ref);
+        let url = self.checked_url()?;
+        let account = &self.service_account_ref;
         let subject = context.service_account_token(account, &account.audiences, TOKEN_SECONDS).await?;
         let form = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),

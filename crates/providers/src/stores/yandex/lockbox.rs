@@ -127,7 +127,11 @@ struct NamedPayload {
 
 impl From<NamedPayload> for Payload {
     fn from(NamedPayload { version_id, entries }: NamedPayload) -> Self {
-        let entries = entries.into_iter().map(|(key, value)| Entry { key, text: None, binary: Some(value) });
+        // This response does not say which entries are text.
+        let entries = entries.into_iter().map(|(key, value)| match String::from_utf8(value) {
+            Ok(text) => Entry { key, text: Some(text), binary: None },
+            Err(error) => Entry { key, text: None, binary: Some(error.into_bytes()) },
+        });
         Self { version_id, entries: entries.collect() }
     }
 }

@@ -7,7 +7,7 @@ use crate::cycles::named_modules;
 
 /// From the lowest. A module may import those of its own layer and of the lower ones. Any other module is above them.
 const LAYERS: &[&[&str]] = &[
-    &["api", "context", "crd", "internal", "upgrade"],
+    &["api", "context", "crd", "internal", "outage", "upgrade"],
     &["generator"],
     &["generated"],
     &["push_record"],

@@ -30,6 +30,7 @@ pub mod hand_back;
 pub mod internal;
 pub mod leaving;
 pub mod notify;
+mod outage;
 pub mod plan;
 pub mod presence;
 mod push_record;

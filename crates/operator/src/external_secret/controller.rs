@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use serde_json::Value as Json;
 
 use super::indexes::Indexes;
-use super::outage::Outages;
 use super::status;
 use super::target::Own;
 use crate::context::shared::{FIELD_MANAGER, Shared};
@@ -31,6 +30,7 @@ use crate::credential::ledger::record::Destination;
 use crate::credential::observe::login::{Accepted, Checks, Pause};
 use crate::credential::plan::failing::Failing;
 use crate::credential::report::mirror::Mirror;
+use crate::outage::StoreOutages;
 
 pub(crate) const FINALIZER: &str = "externalsecrets.external-secrets.io/externalsecret-cleanup";
 
@@ -50,7 +50,7 @@ pub(crate) struct Controller {
     pub(super) searches: Searches,
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
-    pub(super) outages: Outages,
+    pub(super) outages: StoreOutages,
 }
 
 /// What this process caches about one ExternalSecret. It saves reads and writes, and is lost at a restart.
@@ -147,7 +147,7 @@ impl Controller {
             queue,
             memory: Mutex::default(),
             indexes: Mutex::default(),
-            outages: Outages::default(),
+            outages: StoreOutages::default(),
         })
     }
 

@@ -55,7 +55,6 @@ pub(crate) mod machine;
 mod marks;
 mod metadata;
 pub(crate) mod observe;
-mod outage;
 mod pending;
 pub(crate) mod produce;
 mod recheck;

@@ -139,9 +139,9 @@ impl Controller {
         }
 
         if end.is_outage {
-            self.outages.add(object);
+            self.outages.add(&object.key, object.lane());
         } else if conclusion.refreshed {
-            for key in self.outages.end(object) {
+            for key in self.outages.end(&object.key, object.lane()) {
                 if let Some(waiting) = self.shared.caches.external_secrets.get(&key) {
                     self.queue.add(key, waiting.lane(), Urgency::Periodic);
                 }

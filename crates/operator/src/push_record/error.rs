@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use coffer_providers::contract::{Address, ProviderError};
+use coffer_providers::contract::{Address, Cause, ProviderError};
 use coffer_runtime::api::ApiError;
 use coffer_template::Limit;
 
@@ -34,6 +34,11 @@ pub(crate) enum Refusal {
          overwrite it, add the annotation {ADOPT}: \"true\"; to keep it, use updatePolicy IfNotExists"
     )]
     NoWayBack(Box<Address>),
+    #[error(
+        "{0} was edited since the last push, and the store does not return it for a copy; to overwrite it, change \
+         the force-sync annotation, or add {ADOPT}: \"true\" to overwrite every edit"
+    )]
+    EditedInStore(Box<Address>),
     #[error(
         "{0} needs a generated value that is no longer in the cluster and cannot be read back; undo the edit, or \
          ask for new values with a new force-sync annotation"
@@ -157,6 +162,17 @@ pub(crate) enum Error {
 impl Error {
     pub(crate) fn invalid(why: impl fmt::Display) -> Self {
         coffer_resolver::Error::new(coffer_resolver::ErrorKind::InvalidSpec, why.to_string()).into()
+    }
+
+    /// Whether a store has failed because its server is down for all requests.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            Self::Resolve(cause) => cause.is(Cause::Outage),
+            Self::Provider(cause) | Self::Inspect(cause) | Self::Read(cause) => cause.is(Cause::Outage),
+            Self::Client(_, cause) | Self::Write { cause, .. } | Self::At(_, cause) => cause.is_outage(),
+            Self::Stores(all) | Self::Push(all) | Self::Deletion(all) => all.iter().any(Self::is_outage),
+            _ => false,
+        }
     }
 
     pub(crate) fn of_source(self) -> Self {

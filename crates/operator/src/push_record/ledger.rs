@@ -52,8 +52,7 @@ pub(crate) struct Receipt {
     /// The store's version after the write, or "" if it is unknown. `None` if none is needed, because each periodic
     /// push would revert an edit.
     pub(crate) version: Option<String>,
-    /// In a store without versions, the keyed fingerprint of the value after the write, or "" if the
-    /// store does not return that.
+    /// In a store without versions, the keyed fingerprint of the written value, or "" if that could not be read back.
     pub(crate) fingerprint: Option<String>,
     /// What distinguishes the remote secret from a recreated one of the same name, if the store has such an ID.
     pub(crate) identity: Option<String>,

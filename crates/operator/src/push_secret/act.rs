@@ -10,7 +10,7 @@ use serde_json::json;
 use super::decide::{Decision, Step};
 use super::deletion::{Proof, Reason, Removal};
 use super::fingerprint;
-use super::observed::{Content, Marker, Target, Want, WayBack};
+use super::observed::{Content, Fingerprinted, Marker, Target, Want, WayBack};
 use super::remote::Remote;
 use super::status::StatusWriter;
 use super::stores::Stores;
@@ -135,7 +135,7 @@ impl Actor<'_, '_> {
         let keeps_value = !is_new || !target.has(Content::Equal);
         receipt.fingerprint =
             target.prior.as_ref().filter(|_| keeps_value).and_then(|it| it.fingerprint.clone());
-        let needs_confirmation = target.has(Content::Equal)
+        let needs_confirmation = target.has_source_value()
             && Ownership::Equal <= ownership
             && (is_new || self.stores.object.has_failed() || lacks_fingerprint(target, &receipt));
         self.status.ledger.put(receipt);
@@ -148,7 +148,7 @@ impl Actor<'_, '_> {
         let next = &target.next;
         let prior = target.prior.as_ref();
         let mut receipt = next_receipt(target, ownership);
-        if !target.has(Content::Equal) {
+        if !target.has_source_value() {
             receipt.input = prior.and_then(|it| it.input.clone());
             // Without a time, unknown credentials would include all later ones.
             let unknown = || Tokens::unknown(&self.stores.object, self.stores.view.clock.now());
@@ -318,11 +318,7 @@ impl Actor<'_, '_> {
 
         let version = if receipt.version.is_some() { remote.version(entry).await } else { String::new() };
         let is_new = !version.is_empty() && receipt.version.as_ref() != Some(&version);
-        let is_unsure = self.stores.object.deletes()
-            && receipt.vouches()
-            && receipt.generation.is_none()
-            && remote.compares()
-            && !remote.shows_changes();
+        let is_unsure = receipt.vouches() && remote.compares() && !remote.shows_changes();
         if is_new || is_unsure {
             // Someone else may have written that version.
             let is_equal = is_new && !remote.recognizes(target)
@@ -347,9 +343,12 @@ impl Actor<'_, '_> {
         result.map_err(|error| remote.write_failed(entry, error))
     }
 
-    /// The fingerprint of the value that `target` has just got, as its store returns that. `None` if the read fails, or
-    /// somebody else may have written in between.
+    /// The fingerprint of the value that `target` has just got. `None` if reading it back fails, or somebody else may
+    /// have written in between.
     async fn fingerprint(&self, remote: &Remote, target: &Target) -> Option<String> {
+        if target.fingerprinted == Some(Fingerprinted::Sent) {
+            return target.next.fingerprint.clone();
+        }
         let entry = &target.next.entry;
         let Some(value) = remote.value(entry).await.ok()? else { return Some(String::new()) };
         let is_pushed = target.secret.data.get(target.next.source_key()) == Some(&value)
@@ -552,15 +551,24 @@ fn next_receipt(target: &Target, ownership: Ownership) -> Receipt {
 }
 
 fn lacks_fingerprint(target: &Target, receipt: &Receipt) -> bool {
-    target.needs_fingerprint && receipt.vouches() && receipt.fingerprint.is_none()
+    target.fingerprinted.is_some() && receipt.vouches() && receipt.fingerprint.is_none()
 }
 
 /// The receipt that the status has to hold while the result of a write is unknown, or `None` if it needs no change.
 fn intent(&Write { target, ownership, .. }: &Write<'_>) -> Option<Receipt> {
     match target.prior.as_ref().filter(|it| it.key() == target.next.key() && it.ownership.is_pushed()) {
-        // The request is cleared, so that undoing the edit causes another write.
+        // The request and the fingerprint of another sent value are cleared, so that undoing the edit causes a write.
         Some(prior) => {
-            prior.request.is_some().then(|| Receipt { request: None, stale: false, ..prior.clone() })
+            let is_outdated = target.fingerprinted == Some(Fingerprinted::Sent)
+                && prior.fingerprint.is_some()
+                && prior.fingerprint != target.next.fingerprint;
+            let fingerprint = prior.fingerprint.clone().filter(|_| !is_outdated);
+            (prior.request.is_some() || is_outdated).then(|| Receipt {
+                request: None,
+                fingerprint,
+                stale: false,
+                ..prior.clone()
+            })
         }
         None => (ownership == Ownership::Created).then(|| Receipt { request: None, ..target.next.clone() }),
     }

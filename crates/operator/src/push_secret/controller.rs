@@ -170,6 +170,7 @@ impl Controller {
     ) -> Result<Outcome, ApiError> {
         let Some(cached) = self.all.cache.get(key) else {
             self.all.source_changes.forget(key);
+            self.all.outages.remove(key);
             self.metrics.forget(&key.name, &key.namespace);
             return Ok(Outcome::Done);
         };
@@ -345,6 +346,7 @@ impl Controller {
             // replaced at each refresh interval, `since` is when their current interval began. The next push counts
             // from then, so that a push in between does not postpone their replacement.
             Ok(Finished::Pushed { kept, since }) => {
+                self.all.end_outage(&object);
                 last_push = since.filter(|since| object.created <= Some(*since)).unwrap_or(last_push);
                 success_message = Some(match object.replaces() {
                     false => format!("{SYNCED}. {UNCHANGED}"),
@@ -474,7 +476,13 @@ impl Controller {
             {
                 message = format!("{message}: {limit}");
             }
-            status = self.report(&object, (false, ERRORED, &message));
+            if error.is_outage() {
+                self.all.note_outage(&object);
+            }
+            // One event for each object is enough for an outage.
+            if !error.is_outage() || object.status.conditions.iter().all(|it| it.message != message) {
+                status = self.report(&object, (false, ERRORED, &message));
+            }
         }
         reconcile.status.save(status).await?;
         Ok(Outcome::Retry)

@@ -8,6 +8,9 @@
 //! rival, which is another PushSecret that has written a different value there. If an entry's `metadata` names a
 //! location that the store does not read, no copy of the displaced value is made, because it would expose someone
 //! else's value.
+//!
+//! A push that only repeats the last one destroys nothing. It skips a value that the store does not show, and waits at
+//! an edited one that it cannot copy.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -36,7 +39,7 @@ impl Decision<'_> {
 
     /// Whether an address keeps a value that is not known to be the source's.
     pub(super) fn keeps_other_values(&self) -> bool {
-        self.steps.iter().any(|(target, step)| matches!(step, Step::Skip(_)) && !target.has(Content::Equal))
+        self.steps.iter().any(|(target, step)| matches!(step, Step::Skip(_)) && !target.has_source_value())
     }
 }
 
@@ -151,10 +154,18 @@ fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored
         Content::Equal if object.adopts() => return write_without_backup(Adopted),
         Content::Equal if marker == Marker::Present => return write_without_backup(Equal),
         Content::Equal => return Ok(Step::Skip(Equal)),
+        Content::Sent => return Ok(Step::Skip(ownership_now)),
         // An ExternalSecret is about to copy this value into the source. Repeating the last push would undo that
         // rotation.
         Content::Changed if target.feeds_source && is_repeated(object, target) => {
             return Ok(Step::Skip(ownership_now));
+        }
+        Content::Changed
+            if target.way_back == Some(WayBack::CopyIfOwn)
+                && is_repeated(object, target)
+                && !object.adopts() =>
+        {
+            return Err(Refusal::EditedInStore(address()));
         }
         _ => {}
     }
@@ -234,10 +245,15 @@ pub(super) fn stays(object: &PushSecret, Target { prior, next, value, .. }: &Tar
 }
 
 /// Whether the last push had the same manifest, source and store.
-fn is_repeated(object: &PushSecret, Target { prior, next, .. }: &Target) -> bool {
+fn is_repeated(object: &PushSecret, target: &Target) -> bool {
+    has_same_settings(object, target) && target.prior.as_ref().is_some_and(|it| it.input == target.next.input)
+}
+
+/// Whether the last push had the same manifest and store.
+pub(super) fn has_same_settings(object: &PushSecret, Target { prior, next, .. }: &Target) -> bool {
     let is_same = |prior: &Receipt| {
         (prior.ownership.is_written() || prior.ownership == Ownership::Equal)
-            && (&prior.input, &prior.store_version) == (&next.input, &next.store_version)
+            && prior.store_version == next.store_version
     };
     object.is_synced() && next.restated.is_none() && prior.as_ref().is_some_and(is_same)
 }

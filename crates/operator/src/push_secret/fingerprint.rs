@@ -5,8 +5,10 @@
 
 use coffer_model::hash;
 use coffer_model::secret::SecretMap;
+use coffer_providers::contract::{Push, PushRef};
 use coffer_types::SecretBytes;
 
+use super::observed::Target;
 use crate::context::shared::Shared;
 
 /// The hexadecimal digits that identify the key and the PushSecret.
@@ -20,6 +22,13 @@ pub(super) async fn of(shared: &Shared, uid: &str, value: SecretBytes) -> Option
     let signer = sign("").await.ok()?;
     let value = sign(&hash::data_hash(&SecretMap::from([(String::new(), value)]))).await.ok()?;
     Some(format!("{signer:.SIGNER_DIGITS$}{value:.VALUE_DIGITS$}"))
+}
+
+/// The fingerprint of the value that a push sends to `target`.
+pub(super) async fn of_source(shared: &Shared, uid: &str, target: &Target) -> Option<String> {
+    let secret_key = target.next.source_key();
+    let push = Push { secret: &target.secret, secret_key, remote: &PushRef::default(), metadata: None };
+    of(shared, uid, push.value().ok()?).await
 }
 
 /// Whether two fingerprints are of the same value. `None` if they have different keys or PushSecrets.

@@ -1,7 +1,8 @@
 //! Gathers what `decide` needs. It writes nothing, and runs no generator.
 //!
 //! A store's versions show whether somebody has edited a pushed value. Without versions, and in a property of a
-//! Kubernetes Secret, the receipt's fingerprint does.
+//! Kubernetes Secret, the receipt's fingerprint does. A store that does not return a value cannot show an edit, so
+//! there the fingerprint shows whether that value has been sent already.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,9 +17,11 @@ use coffer_runtime::informer::Informer;
 use coffer_template::{Limit, Meter};
 use tokio::sync::OwnedMutexGuard;
 
-use super::decide::{exists, stays};
+use super::decide::{exists, has_same_settings, stays};
 use super::locks::Locks;
-use super::observed::{Content, Marker, Observed, Occasion, Stored, Target, Unwanted, User, Value};
+use super::observed::{
+    Content, Fingerprinted, Marker, Observed, Occasion, Stored, Target, Unwanted, User, Value,
+};
 use super::remote::Remote;
 use super::source::Source;
 use super::stores::Stores;
@@ -183,6 +186,11 @@ impl<'a> Observer<'a> {
         // settings.
         let stated = target.prior.as_ref().and_then(|it| it.restated.as_ref().or(it.entry.metadata.as_ref()));
         target.next.restated = stated.filter(|it| Some(*it) != target.next.entry.metadata.as_ref()).cloned();
+
+        if let Some(shared) = self.operator.filter(|_| target.fingerprinted == Some(Fingerprinted::Sent)) {
+            target.next.fingerprint =
+                Box::pin(fingerprint::of_source(shared, &object.meta.uid, target)).await;
+        }
         target.stored = Box::pin(self.examine_target(&remote, target)).await;
         Ok(())
     }
@@ -280,7 +288,11 @@ impl<'a> Observer<'a> {
             is_outdated: false,
             stored: Ok(UNREAD),
             way_back: remote.way_back(entry).await?,
-            needs_fingerprint: !needs_version && remote.shows_changes(),
+            fingerprinted: match remote.shows_changes() {
+                _ if needs_version => None,
+                true => Some(Fingerprinted::Returned),
+                false => Some(Fingerprinted::Sent),
+            },
             rival: None,
             feeds_source: false,
             is_exact: remote.has_exact_addresses(),
@@ -328,8 +340,8 @@ impl<'a> Observer<'a> {
             locks.acquire(&self.stores.object.meta.namespace, names, &*self.stores.view.clock).await;
     }
 
-    /// Reads what the store has at the address of `target`. The read is skipped if the PushSecret may overwrite the
-    /// value anyway and the store could not show a change.
+    /// Reads what the store has at the address of `target`. The read is skipped if the PushSecret has to overwrite
+    /// the value anyway and the store could not show a change.
     ///
     /// An unchanged value costs one inspection. The other reads are needed only for a value that differs.
     async fn examine_target(&self, remote: &Remote, target: &Target) -> Result<Stored, Error> {
@@ -344,8 +356,11 @@ impl<'a> Observer<'a> {
 
         let stays = stays(object, target);
         let has_written = prior.is_some_and(|it| it.ownership.is_pushed());
-        let may_skip_read = self.locks.is_some() && !stays && (has_written || object.adopts());
+        let was_sent = !stays && !object.adopts() && self.was_sent(target);
+        let is_recognized = prior.is_some_and(|it| it.recognized);
+        let may_skip_read = self.locks.is_some() && !stays && !was_sent && (has_written || object.adopts());
         let can_tell = remote.shows_changes()
+            || is_recognized
             || target.next.version.is_some() && !object.adopts()
             || prior.is_some_and(|it| it.identity.is_some());
         if may_skip_read && !can_tell && (has_written || !remote.compares()) {
@@ -365,7 +380,25 @@ impl<'a> Observer<'a> {
                 _ => Content::Different,
             };
         }
+        stored.content = match stored.content {
+            Content::Different if was_sent && is_recognized => Content::Changed,
+            Content::Different | Content::Unknown if was_sent => Content::Sent,
+            content => content,
+        };
         Ok(stored)
+    }
+
+    /// Whether the last push has sent the same value with the same settings, to a store that may not return it.
+    fn was_sent(&self, target: &Target) -> bool {
+        let Some(prior) = target.prior.as_ref().filter(|it| it.vouches()) else { return false };
+        let fingerprints = target.next.fingerprint.as_ref().zip(prior.fingerprint.as_ref());
+        let is_same_value = fingerprints
+            .and_then(|(next, prior)| fingerprint::compare(next, prior))
+            .unwrap_or(self.values.is_repeatable && prior.input == target.next.input);
+        target.fingerprinted == Some(Fingerprinted::Sent)
+            && target.value == Value::Known
+            && is_same_value
+            && has_same_settings(&self.stores.object, target)
     }
 
     /// Classifies a remote value that differs from the source of `entry`: it is still the one of `receipt`, someone
@@ -391,7 +424,7 @@ impl<'a> Observer<'a> {
 
     /// Classifies a remote value that neither the store's versions nor the source explain.
     async fn compare_fingerprint(&self, remote: &Remote, receipt: &Receipt) -> Result<Content, Error> {
-        if !receipt.vouches() || !remote.shows_changes() {
+        if !receipt.vouches() || !(remote.shows_changes() || receipt.recognized) {
             return Ok(Content::Different);
         }
         let Some(value) = remote.value(&receipt.entry).await? else { return Ok(Content::Different) };

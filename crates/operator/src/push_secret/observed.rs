@@ -53,8 +53,8 @@ pub(super) struct Target {
     pub(super) stored: Result<Stored, Error>,
     /// How a displaced value can be backed up, if it can.
     pub(super) way_back: Option<WayBack>,
-    /// Whether only a fingerprint can show later that the address still has the pushed value.
-    pub(super) needs_fingerprint: bool,
+    /// The value of which the receipt needs a fingerprint. `None` if the store's versions serve instead.
+    pub(super) fingerprinted: Option<Fingerprinted>,
     /// Another PushSecret that has written to the address and is not being deleted.
     pub(super) rival: Option<OtherPushSecret>,
     /// Whether two writes to the address certainly replace each other. A webhook's body can tell them apart.
@@ -67,6 +67,20 @@ impl Target {
     pub(super) fn has(&self, content: Content) -> bool {
         self.stored.as_ref().is_ok_and(|it| it.content == content)
     }
+
+    /// Whether the address has the value that the source gives now, as far as its store can show.
+    pub(super) fn has_source_value(&self) -> bool {
+        self.has(Content::Equal) || self.has(Content::Sent)
+    }
+}
+
+/// The value of which a receipt has the fingerprint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fingerprinted {
+    /// The store always returns what was pushed, and the fingerprint is of the form in which it does.
+    Returned,
+    /// The store may not return the value, so the fingerprint is of what was sent.
+    Sent,
 }
 
 /// Whether the value to push is available.
@@ -96,6 +110,8 @@ pub(super) enum Content {
     Valueless,
     /// The address has the value that the source gives now.
     Equal,
+    /// The store does not show its value, and the last push has sent the one that the source gives now.
+    Sent,
     /// The address still has the value of the receipt, according to the store's versions or the receipt's fingerprint.
     Unchanged,
     /// Someone else has written since the receipt.
@@ -126,7 +142,7 @@ pub(super) enum WayBack {
     Version,
     /// The operator copies it into a Secret.
     Copy,
-    /// The namespace cannot read the address, so a copy may have only what it has pushed itself.
+    /// The namespace cannot read the address through the store, so a copy may have only what it has pushed itself.
     CopyIfOwn,
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use coffer_model::eso::store::StoreKey;
+use coffer_model::hash;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::Severity;
@@ -16,6 +17,7 @@ use super::orphaning::Deletions;
 use crate::api::object::{Meta, kept};
 use crate::context::caches::SecretMeta;
 use crate::context::shared::Shared;
+use crate::outage::StoreOutages;
 use crate::push_record::address::Location;
 use crate::push_record::ledger::Ownership;
 use crate::push_record::object::{PUSH_SECRETS, PushSecret};
@@ -29,7 +31,7 @@ pub(super) enum Task {
 
 impl Task {
     fn tenant(&self) -> u64 {
-        coffer_model::hash::digest(match self {
+        hash::digest(match self {
             Self::Push(key) => &key.namespace,
             Self::StoreFinalizer(key) => &key.namespace,
         })
@@ -45,6 +47,7 @@ pub(super) struct PushSecrets {
     pub(super) locks: Locks,
     pub(super) source_changes: SourceChanges,
     pub(super) deletions: Deletions,
+    pub(super) outages: StoreOutages,
 }
 
 impl PushSecrets {
@@ -56,6 +59,7 @@ impl PushSecrets {
             locks: Locks::default(),
             source_changes: SourceChanges::default(),
             deletions: Deletions::default(),
+            outages: StoreOutages::default(),
         }
     }
 
@@ -142,6 +146,22 @@ impl PushSecrets {
         let used = |_: &ObjectKey, store: &Arc<Store>| object.uses(store).then(|| store.key.clone());
         [caches.secret_stores.select(&object.meta.namespace, used), caches.cluster_stores.select("", used)]
             .concat()
+    }
+
+    /// Notes that `object` has failed in an outage of one of its stores.
+    pub(super) fn note_outage(&self, object: &PushSecret) {
+        self.outages.add(&object.meta.key(), hash::digest(&self.stores_of(object)));
+    }
+
+    /// Notes that `object` has been pushed, and ends the back-off of the others that an outage of its stores has failed.
+    pub(super) fn end_outage(&self, object: &PushSecret) {
+        let stores = self.stores_of(object);
+        for key in self.outages.end(&object.meta.key(), hash::digest(&stores)) {
+            // An earlier attempt would only meet the rate limit of pushes, and back off again.
+            self.source_changes.mark_changed(&key);
+            let wait = self.source_changes.wait(&key, self.shared.clock.monotonic()).unwrap_or_default();
+            self.queue.add_after(Task::Push(key), stores.clone(), wait);
+        }
     }
 
     /// Requests a push, even if none is due.

@@ -156,6 +156,7 @@ fn step_effect(target: &Target, step: &Step) -> Effect {
         Step::Fail(error) => return failure(Some(&target.next), error),
         Step::Withhold => (Action::Blocked, "another property of this remote secret fails"),
         Step::Skip(_) if target.has(Content::Equal) => (Action::Skip, "it has the same value"),
+        Step::Skip(_) if target.has(Content::Sent) => (Action::Skip, "the same value was sent before"),
         Step::Skip(_) => (Action::Skip, "it exists"),
         Step::Write { .. } if target.has(Content::Absent) => (Action::Create, ""),
         Step::Write { .. } if target.has(Content::Equal) => (Action::Overwrite, "with the same value"),

@@ -276,8 +276,9 @@ impl Remote {
 
     /// Whether a read through the store finds the address of `entry`. Its metadata can lead a write elsewhere.
     async fn is_readable(&self, entry: &Entry) -> Result<bool, Error> {
-        Ok(entry.metadata.is_none()
-            || self.locate(entry).await? == self.locate(&entry.with_metadata(None)).await?)
+        Ok(self.writer.is_read_back()
+            && (entry.metadata.is_none()
+                || self.locate(entry).await? == self.locate(&entry.with_metadata(None)).await?))
     }
 
     pub(super) fn writes_kubernetes_secrets(&self) -> bool {

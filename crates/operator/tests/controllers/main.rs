@@ -69,6 +69,7 @@ mod push_seeds;
 mod push_sources;
 mod push_undo;
 mod push_way_back;
+mod push_webhooks;
 mod push_world;
 mod readers;
 mod recreation;

@@ -115,7 +115,7 @@ async fn a_write_that_failed_gives_no_claim_to_what_appears_later() {
 }
 
 #[tokio::test]
-async fn a_receipt_is_in_upstreams_entry_and_saves_the_read() {
+async fn a_receipt_is_in_upstreams_entry_and_saves_the_next_write() {
     let test = Pushing::new();
     test.start().await;
     test.apply("p", push_secret(&[source_key("a").to("db").property("user")])).await;
@@ -123,19 +123,22 @@ async fn a_receipt_is_in_upstreams_entry_and_saves_the_read() {
     let address = json!({"provider": "memory", "backend": "main", "object": "db", "part": "user"});
     let version = &test.world.api.get(SECRETS, "ns", "source").unwrap()["metadata"]["resourceVersion"];
     let input = json!({"secret": "source", "version": version, "generation": 1});
-    let store = test.get("p")["status"]["syncedPushSecrets"]["SecretStore/s"]["db/user"]["metadata"]["coffer.dev/receipts"][0]["storeVersion"].take();
+    let mut listed = test.get("p")["status"]["syncedPushSecrets"]["SecretStore/s"]["db/user"].take();
+    let [store, fingerprint] =
+        ["storeVersion", "fingerprint"].map(|it| listed["metadata"]["coffer.dev/receipts"][0][it].take());
     let entry = json!({
-    "match": {"secretKey": "a", "remoteRef": {"remoteKey": "db", "property": "user"}},
+        "match": {"secretKey": "a", "remoteRef": {"remoteKey": "db", "property": "user"}},
         "conversionStrategy": "None",
-        "metadata": {"coffer.dev/receipts": [
-            {"standing": "created", "address": address, "input": input, "storeVersion": store, "tokens": {}},
-        ]},
+        "metadata": {"coffer.dev/receipts": [{
+            "standing": "created", "address": address, "input": input, "storeVersion": store,
+            "fingerprint": fingerprint, "tokens": {},
+        }]},
     });
     assert_eq!(test.get("p")["status"]["syncedPushSecrets"], json!({"SecretStore/s": {"db/user": entry}}));
 
     test.backends.take_verbs();
     test.world.pass(seconds(4000)).await;
-    assert_eq!(test.backends.take_verbs(), [Verb::Write]);
+    assert_eq!(test.backends.take_verbs(), [Verb::Read]);
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use crate::world::{
 };
 use coffer_sim::api::{Fault, Interceptor};
 
-type Request = http::Request<Vec<u8>>;
+pub(crate) type Request = http::Request<Vec<u8>>;
 type Respond = dyn Fn(&Request) -> (u16, Json) + Send + Sync;
 
 /// A network in which one function responds for every host.
@@ -38,7 +38,7 @@ impl Transport for Servers {
 }
 
 /// Starts an operator, with the store `s` of `provider` and the Secret that [`login`] names.
-async fn start(
+pub(crate) async fn start(
     world: &mut World,
     provider: Json,
     respond: impl Fn(&Request) -> (u16, Json) + Send + Sync + 'static,
@@ -59,7 +59,7 @@ fn kubernetes() -> Json {
     json!({"kubernetes": {"server": {"url": "https://cluster"}, "remoteNamespace": "ns", "auth": auth}})
 }
 
-fn vault(version: &str) -> Json {
+pub(crate) fn vault(version: &str) -> Json {
     json!({"vault": {"server": "https://vault", "path": "m", "version": version, "auth": {"tokenSecretRef": login()}}})
 }
 
@@ -80,7 +80,7 @@ async fn find(world: &World, find: &Json) -> String {
     Vec::from_iter(secret.into_keys()).join(" ")
 }
 
-fn message(object: &Json) -> &str {
+pub(crate) fn message(object: &Json) -> &str {
     object["status"]["conditions"][0]["message"].as_str().unwrap()
 }
 

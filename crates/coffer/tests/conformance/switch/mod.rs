@@ -140,6 +140,8 @@ fn hand_back_problems(cluster: &Cluster) -> Vec<String> {
         .filter(|it| it["result"] == "atRisk" && !text(&it["object"]).contains("/failing"));
     let mut unowned = cluster.list("/api/v1/secrets");
     unowned.retain(|it| snapshot::is_internal(it) && it["metadata"]["ownerReferences"].is_null());
+    // The signing key holds no value of a user, and has to outlast a switch back and forth.
+    unowned.retain(|it| it["metadata"]["name"] != "coffer-signing-key");
     risks
         .map(|it| format!("hand-back: {it}"))
         .chain(unowned.iter().map(|it| format!("{} has no owner", key(it))))

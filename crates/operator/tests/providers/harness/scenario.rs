@@ -7,7 +7,8 @@ use serde_json::{Value as Json, json};
 /// A mock, the objects that use it, and the differences to expect.
 ///
 /// Objects live in a namespace with the scenario's name. Each must become ready, unless its name starts
-/// with `fails`, `eso-fails` or `coffer-fails`. `${CA_BUNDLE}` stands for the mock's base64-encoded CA.
+/// with `fails`, `eso-fails` or `coffer-fails`. Another version of ESO than the pinned one may go either way with the
+/// last two, and with `later-fails`. `${CA_BUNDLE}` stands for the mock's base64-encoded CA.
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     /// Host names that lead to the mock, on ports 80, 443 and 8714.
@@ -116,7 +117,7 @@ impl Scenario {
     pub(crate) fn differs_in_validation_reason(&mut self) {
         self.differs(
             r#"^eso: validated .*"ValidationFailed"|^coffer: validated .*"InvalidProviderConfig""#,
-            "2.9 reports a failed validation as InvalidProviderConfig; 0.16.2 as ValidationFailed",
+            "3.0 reports a failed validation as InvalidProviderConfig; 0.16.2 as ValidationFailed",
         );
     }
 

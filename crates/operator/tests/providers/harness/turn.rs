@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_sim::mocks::MockServer;
-use coffer_sim::peers::{KubeApiserver, Kubectl};
+use coffer_sim::peers::{Eso, KubeApiserver, Kubectl};
 use serde_json::Value as Json;
 
 use super::scenario::Served;
@@ -117,10 +117,17 @@ impl<'a> Turn<'a> {
     /// Waits until each object has the outcome that its name announces, and has been synced since `before`.
     fn settle(&mut self, phase: &str, resources: &str, before: &[Json]) -> Vec<Json> {
         let own_failure = format!("{}-fails", self.side.name());
+        let is_other_version = matches!(self.side, Side::Eso) && !Eso::find().is_pinned;
         let version = |object: &Json| object["status"]["syncedResourceVersion"].clone();
         let settled = |object: &Json| {
-            if name(object).starts_with("fails") || name(object).starts_with(&own_failure) {
-                return ready(object)["status"] == "False";
+            let has_failed = ready(object)["status"] == "False";
+            if is_other_version && name(object).contains("-fails") {
+                // The comparison of the two sides judges the result.
+                if has_failed {
+                    return true;
+                }
+            } else if name(object).starts_with("fails") || name(object).starts_with(&own_failure) {
+                return has_failed;
             }
             let stale = before.iter().any(|old| name(old) == name(object) && version(old) == version(object));
             ready(object)["status"] == "True" && !stale

@@ -74,7 +74,7 @@ impl Subject for Service {
 
 #[tokio::test]
 async fn passes_the_suite_with_each_kind_of_authentication() {
-    for service in ["bearer", "basic", "ntlm", "negotiate"].map(Service::new) {
+    for service in ["bearer", "ntlm", "negotiate"].map(Service::new) {
         suite::run(&service.world, &service).await;
         assert_eq!(service.server.unknown(), [""; 0]);
     }
@@ -300,4 +300,12 @@ async fn a_report_sends_only_a_safe_method() {
         assert_eq!(world.report_skips("webhook", &spec, "a").await, is_skipped, "{method}");
         assert_eq!(world.network.reset().is_empty(), is_skipped);
     }
+}
+
+#[tokio::test]
+async fn an_ntlm_password_is_never_sent_with_basic_authentication() {
+    let service = Service::new("basic");
+    let error = read(&service.open(json!({})).await, "key", "").await.unwrap_err();
+    assert_eq!(error.kind, FailureKind::Auth, "{error}");
+    assert!(service.server.requests().iter().all(|it| it.request.header("authorization").is_empty()));
 }

@@ -13,7 +13,6 @@ use super::spec::NtlmSpec;
 use crate::client::{Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::stores::cloud::utf8;
-use crate::stores::support::basic_auth;
 
 /// The longest challenge or user name. The library panics on fields that exceed NTLM's 16-bit lengths.
 const LENGTH_LIMIT: usize = 8192;
@@ -54,17 +53,12 @@ impl Ntlm {
         })
     }
 
-    /// Sends a request with NTLM authentication, after trying it anonymously. As upstream, falls back to Basic if NTLM
-    /// is not offered.
+    /// Sends a request with NTLM authentication, after trying it anonymously. A server that does not offer NTLM
+    /// gets no credential, because Basic authentication would reveal the password.
     pub(super) async fn send(&self, request: Request) -> Result<Response> {
         // NTLM authenticates a connection, so each request gets its own.
         let http = self.context.http(PROVIDER, self.options.clone())?;
-        let mut response = http.send(CALL, request.clone()).await?;
-        if response.status == 401 && offer(&response).is_none() {
-            response = http
-                .send(CALL, basic_auth(request.clone(), self.user.expose(), self.password.expose()))
-                .await?;
-        }
+        let response = http.send(CALL, request.clone()).await?;
         let Some((scheme, _)) = offer(&response) else { return Ok(response) };
         let with = |message: Message| -> Result<Request> {
             let bytes = message.to_bytes().map_err(|_| config("cannot encode the NTLM message"))?;

@@ -96,9 +96,13 @@ impl Oracle {
 
     fn instance_login(&self, request: &Request) -> Option<Response> {
         let (body, certificate) = (request.json(), INSTANCE_CERTIFICATE.der());
-        let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, certificate);
+        let (algorithm, kind) = match body["fingerprintAlgorithm"].as_str() {
+            Some("SHA256") => (&SHA256, "fed-x509-sha256"),
+            _ => (&SHA1_FOR_LEGACY_USE_ONLY, "fed-x509"),
+        };
+        let hash = digest(algorithm, certificate);
         let fingerprint: Vec<_> = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-        let expected = format!("{}/fed-x509/{}", Self::TENANCY, fingerprint.join(":"));
+        let expected = format!("{}/{kind}/{}", Self::TENANCY, fingerprint.join(":"));
         let key = |id: &str| (id == expected).then(|| SigningKey::shared().public_der.clone());
         let encoded = BASE64_STANDARD.encode(certificate);
         if verify(request, false, key).is_none()

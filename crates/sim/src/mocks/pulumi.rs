@@ -78,7 +78,9 @@ impl Mock for Pulumi {
                 }
                 ("POST", "/open") => Response::json(200, &json!({"id": "4711"})),
                 ("GET", "/open/4711" | "/open//4711") => self.read(request.parameter("property")),
-                ("GET", "") => Response::new(200, self.definition.clone()).header("etag", &tag),
+                ("GET", "") => Response::new(200, self.definition.clone())
+                    .header("etag", &tag)
+                    .header("content-type", "application/x-yaml"),
                 ("GET", "/decrypt") => {
                     let decrypted = with_secrets(&self.parsed(), &|secret| decrypt(secret).clone());
                     Response::new(200, encode(&decrypted)).header("etag", &tag)

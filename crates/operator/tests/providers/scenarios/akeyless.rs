@@ -56,7 +56,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.push("whole", "", json!({"remoteKey": "/whole"}));
     scenario.push("foreign", "user", json!({"remoteKey": "/settings", "property": "user"}));
 
-    scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 pushed but reported ReadOnly");
+    scenario.differs("capabilities", "3.0 reports ReadWrite; 0.16.2 pushed but reported ReadOnly");
     vec![scenario]
 }
 

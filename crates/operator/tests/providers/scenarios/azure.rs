@@ -35,7 +35,7 @@ pub(crate) fn scenario() -> Scenario {
     );
     scenario.differs(
         r"secret \S*tags .*attribute\.|^eso: \w+ secret tags ",
-        "2.9 adds attribute times to the tags; 0.16.2 did not",
+        "3.0 adds attribute times to the tags; 0.16.2 did not",
     );
     scenario
 }

@@ -25,7 +25,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         r#"request POST \S+/Requests .*"Reason""#,
         "Coffer gives a meaningful reason for a checkout",
     );
-    scenario.differs(r"^\w+: capabilities ", "2.9 can push; 0.16.2 could not");
+    scenario.differs(r"^\w+: capabilities ", "3.0 can push; 0.16.2 could not");
     vec![scenario]
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn scenario() -> Scenario {
     scenario.differs("capabilities", "Coffer reports that the store can push");
     scenario.differs(
         r"^eso: request GET \S+/secret\?|^coffer: request GET \S+/download\?\S*secrets=",
-        "2.9 reads one secret through the download endpoint; 0.16.2 used another",
+        "3.0 reads one secret through the download endpoint; 0.16.2 used another",
     );
     scenario.differs(
         r#"state WHOLE=|"WHOLE":"#,

@@ -36,11 +36,11 @@ pub(crate) fn scenario() -> Scenario {
 
     scenario.differs(
         "^coffer: request POST enterprise.test",
-        "2.9 logs in at the Enterprise server; 0.16.2 at github.com",
+        "3.0 logs in at the Enterprise server; 0.16.2 at github.com",
     );
     scenario.differs(
         "SELECTED/repositories|state organization/SELECTED",
-        "2.9 keeps the selected repositories; 0.16.2 drops them",
+        "3.0 keeps the selected repositories; 0.16.2 drops them",
     );
     scenario.differs(
         "^coffer: request GET api.github.com/orgs/acme/actions/secrets$",

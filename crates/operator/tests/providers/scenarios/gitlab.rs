@@ -34,19 +34,19 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.find("fails-path", json!({"name": {"regexp": ".*"}, "path": "DB"}));
 
     scenario
-        .differs("coffer-fails-missing", "2.9 fails on a missing variable; 0.16.2 returned an empty value");
+        .differs("coffer-fails-missing", "3.0 fails on a missing variable; 0.16.2 returned an empty value");
     scenario.differs(
         r"request GET \S+/groups(\?|$)",
         "Coffer pages through a project's groups; upstream reads one page",
     );
     scenario.differs(
         r"^eso: request GET \S+/groups/\d+/variables/EMPTY",
-        "2.9 stops at an empty variable; 0.16.2 tried the groups",
+        "3.0 stops at an empty variable; 0.16.2 tried the groups",
     );
     scenario.differs_in_validation_reason();
     scenario.differs(
         "secret all DB_USER=",
-        "In 2.9 a project's wildcard replaces a group's variable; in 0.16.2 it did not",
+        "In 3.0 a project's wildcard replaces a group's variable; in 0.16.2 it did not",
     );
     scenario
         .differs_from_later_versions("secret all REGION=", "the last group's wildcard wins, as in a read");

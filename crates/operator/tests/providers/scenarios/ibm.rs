@@ -32,7 +32,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("imported", imported.clone());
     scenario.extract("eso-fails-imported", imported);
     scenario
-        .differs("eso-fails-imported", "2.9 extracts a certificate without an intermediate; 0.16.2 failed");
+        .differs("eso-fails-imported", "3.0 extracts a certificate without an intermediate; 0.16.2 failed");
 
     scenario.extract("metadata", json!({"key": "shop/arbitrary/text", "metadataPolicy": "Fetch"}));
     scenario

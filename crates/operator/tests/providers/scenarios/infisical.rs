@@ -32,11 +32,16 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("fails-property", json!({"key": "SETTINGS", "property": "missing"}));
     scenario.extract("object", json!({"key": "SETTINGS"}));
     scenario.find("by-name", json!({"name": {"regexp": "^(PASS|REF)"}}));
-    scenario.find("fails-tags", json!({"tags": {"a": "b"}}));
+    scenario.find("eso-fails-tags", json!({"tags": {"a": "b"}}));
 
-    scenario.differs(r"^coffer: request GET \S+include_imports=false", "2.9 validates without imports");
+    scenario.differs(r"^coffer: request GET \S+include_imports=false", "3.0 validates without imports");
     scenario.differs(r"^eso: request POST \S+/revoke", "Coffer keeps its token between syncs");
-    scenario.differs("capabilities", "2.9 can push; 0.16.2 could not");
+    scenario.differs("eso-fails-tags", "3.0 searches by tags; 0.16.2 rejected them");
+    scenario.differs_from_later_versions(
+        r"^eso: request GET \S+&workspaceId=&|^coffer: request GET \S+/secrets/raw\?",
+        "the SDK of 3.0 adds an empty workspaceId to a listing",
+    );
+    scenario.differs("capabilities", "3.0 can push; 0.16.2 could not");
     vec![scenario]
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn scenario() -> Scenario {
     scenario.push("no-property", "user", json!({"remoteKey": "no-property"}));
     scenario.push("fails-whole", "", json!({"remoteKey": "whole"}));
 
-    scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
+    scenario.differs("capabilities", "3.0 reports ReadWrite; 0.16.2 ReadOnly");
     let unlabelled = OnePassword::default().add(OnePassword::VAULTS[0], "no-property", &[]);
     scenario.differs(
         &format!("^eso: deleted state .*no-property|request (PUT|DELETE) .*{unlabelled}"),

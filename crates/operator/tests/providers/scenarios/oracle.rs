@@ -42,7 +42,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
     scenario.differs(
         "^eso: capabilities ReadOnly|^coffer: capabilities ReadWrite",
-        "2.9 reports that it can push; 0.16.2 did not",
+        "3.0 reports that it can push; 0.16.2 did not",
     );
     scenario.differs_in_validation_reason();
     vec![scenario]

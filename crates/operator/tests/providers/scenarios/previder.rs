@@ -21,7 +21,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
     scenario.differs(
         r"^eso: request GET \S+/secret$|^coffer: request GET \S+/token/info$",
-        "2.9 validates a store through the token's information; 0.16.2 listed the secrets",
+        "3.0 validates a store through the token's information; 0.16.2 listed the secrets",
     );
     vec![scenario]
 }

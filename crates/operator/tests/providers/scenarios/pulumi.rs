@@ -34,6 +34,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         r"^eso: request GET \S+/open/4711$|^coffer: request GET \S+/prod(/decrypt)?$",
         "Coffer edits the definition; upstream replaces it with the evaluated values",
     );
+    scenario.differs(
+        r"^coffer: request GET \S+property=db.pushed$",
+        "Coffer reads a pushed value back for its fingerprint",
+    );
     scenario
         .differs("secret (nested|object) ", "upstream wraps each member in an object with value and trace");
     vec![scenario]

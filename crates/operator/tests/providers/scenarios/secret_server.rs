@@ -26,13 +26,13 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
     scenario.differs(
         r"^eso: request GET \S+/healthcheck\.aspx|^coffer: request GET \S+/api/v1/healthcheck",
-        "2.9 checks the server's health at another path",
+        "3.0 checks the server's health at another path",
     );
     scenario.differs(
         r"^coffer: request GET \S+=external-secrets-validation-check",
-        "2.9 validates a store with a search; 0.16.2 sent nothing",
+        "3.0 validates a store with a search; 0.16.2 sent nothing",
     );
-    scenario.differs(r"^\w+: capabilities ", "2.9 can push; 0.16.2 could not");
+    scenario.differs(r"^\w+: capabilities ", "3.0 can push; 0.16.2 could not");
     scenario.differs(r"(secret|status) json ", "0.16.2 did not apply a path to the first of several fields");
     vec![scenario]
 }

@@ -12,11 +12,15 @@ pub(crate) fn scenario() -> Scenario {
     let user = scenario.credential("user", r"CORP\ada");
     let token = scenario.credential("token", Webhook::TOKEN);
     let plain_user = scenario.credential("plain-user", Webhook::USER);
-    for (name, user) in [("ntlm", &user), ("negotiate", &plain_user), ("basic", &plain_user)] {
+    for (name, user, reader) in [
+        ("ntlm", &user, "ntlm"),
+        ("negotiate", &plain_user, "later-fails-negotiate"),
+        ("basic", &plain_user, "coffer-fails-basic"),
+    ] {
         let url = format!("https://hooks.test/{name}/{{{{ .remoteRef.key }}}}");
         let auth = json!({"ntlm": {"usernameSecret": user, "passwordSecret": token}});
         scenario.store(name, json!({"webhook": {"url": url, "auth": auth, "result": {}}}));
-        scenario.get(name, json!({"key": "raw"}));
+        scenario.get(reader, json!({"key": "raw"}));
     }
 
     let template = r#"{{ .remoteRef.key }},{{ .remoteRef.property | upper }},{{ .remoteRef.version }}"#;
@@ -58,8 +62,20 @@ pub(crate) fn scenario() -> Scenario {
         "Coffer checks for a foreign value before its first push",
     );
     scenario.differs("secret path-1[1-3] ", "upstream rounds a number to an integer");
-    scenario.differs("coffer-fails-", "of a list with different values, upstream takes the first");
-    scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
+    scenario.differs(
+        "secret encoded(-generated)? (list|number)=",
+        "a number keeps its text; upstream prints it again",
+    );
+    scenario.differs(
+        "coffer-fails-basic|/basic/raw auth=Basic",
+        "0.16.2 fell back from NTLM to Basic; 3.0 does not",
+    );
+    scenario.differs_from_later_versions(
+        "later-fails-negotiate",
+        "for a user without a domain, 3.0 no longer sends that of the server, which the mock requires",
+    );
+    scenario.differs(r"coffer-fails-\d", "of a list with different values, upstream takes the first");
+    scenario.differs("capabilities", "3.0 reports ReadWrite; 0.16.2 ReadOnly");
     scenario
 }
 

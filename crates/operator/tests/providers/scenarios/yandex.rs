@@ -25,7 +25,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("whole", json!({"key": "db"}));
     scenario.get("fails-missing", json!({"key": "missing"}));
     scenario.get("fails-entry", json!({"key": "db", "property": "missing"}));
-    scenario.extract("entries", json!({"key": "db", "property": "ignored"}));
+    scenario.extract("entries", json!({"key": "db"}));
     scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
 
     scenario.store("certificates", json!({"yandexcertificatemanager": spec}));
@@ -42,7 +42,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     );
     scenario.differs(
         r"^coffer: request \S+ \S+ContentService/Get .*v1$",
-        "2.9 sends the version of a certificate; 0.16.2 ignored it",
+        "3.0 sends the version of a certificate; 0.16.2 ignored it",
     );
     vec![scenario]
 }

@@ -26,6 +26,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("fails-missing", json!({"key": "missing"}));
     scenario.get("fails-entry", json!({"key": "db", "property": "missing"}));
     scenario.extract("entries", json!({"key": "db"}));
+    scenario.extract("coffer-fails-extract", json!({"key": "db", "property": "missing"}));
     scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
 
     scenario.store("certificates", json!({"yandexcertificatemanager": spec}));
@@ -36,6 +37,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("fails-certificate", json!({"key": "missing"}));
     scenario.extract("parts", json!({"key": "web"}));
 
+    scenario.differs("coffer-fails-extract", "upstream ignores the property of an extract");
     scenario.differs(
         r"^eso: request POST \S+ApiEndpointService/Get ",
         "Coffer takes the service's address from the list that both request",

@@ -122,7 +122,6 @@ impl Jwt {
 }
 
 impl Spec {
-    /// The configured URL, without a trailing slash.
     /// The address in the store, or else the operator's `default`, or else that of the public API.
     pub(super) fn url<'a>(&'a self, default: Option<&'a str>) -> &'a str {
         let addresses = [self.url.trim(), default.unwrap_or_default().trim()];

@@ -21,6 +21,8 @@ const MAX_SETTING_BYTES: usize = 1024;
 const ADDRESS_MARKS: [&str; 3] = ["://", "@tcp(", "@unix("];
 /// The shortest name of a user or a flag. A random password often starts like a shorter one.
 const MIN_NAME_BYTES: usize = 5;
+/// The shortest host with its port and path. A random password often ends like a shorter one.
+const MIN_HOST_BYTES: usize = 8;
 
 /// The credentials of at least [`MIN_BYTES`] inside `text`, and `text` itself if it may be one.
 pub fn values(text: &[u8]) -> Vec<SecretBytes> {
@@ -30,7 +32,25 @@ pub fn values(text: &[u8]) -> Vec<SecretBytes> {
         let text = value.expose();
         is_long(value) && !is_command(text) && inner(text).iter().chain(&suspected(text)).all(is_long)
     };
-    inner(text).into_iter().take(MAX_VALUES).chain([text.to_vec().into()]).filter(is_unguessable).collect()
+    let found = inner(text);
+    let whole = (!found.is_empty() || !has_several_parts(text)).then(|| text.to_vec().into());
+    found.into_iter().take(MAX_VALUES).chain(whole).filter(is_unguessable).collect()
+}
+
+/// Whether `text` has several words or ends with a host. Any part of it can be a short credential that nothing marks.
+fn has_several_parts(text: &[u8]) -> bool {
+    let Ok(text) = str::from_utf8(text) else { return false };
+    let is_host = |it: &str| {
+        MIN_HOST_BYTES <= it.len()
+            && it.split('/').next().is_some_and(|host| {
+                host.contains(['.', ':'])
+                    && host
+                        .bytes()
+                        .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b".-:".contains(&it))
+            })
+    };
+    let has_words = text.contains(char::is_whitespace) && !text.contains("-----BEGIN ");
+    has_words || text.rsplit_once('@').is_some_and(|(_, end)| is_host(end))
 }
 
 /// The credentials inside `text`, of any length.
@@ -166,6 +186,9 @@ mod tests {
             "{\"auth\": \"YWRtaW5pc3RyYXRvcjpodW50ZXIy\"}",
             "token: https://app:hunter2@db.shop.svc",
             "db.shop.svc:5432:shop:app:hunter2",
+            "machine db.shop.svc user app pw hunter2",
+            "app/hunter2@db.shop.svc:1521/XE",
+            "app:hunter2@db.shop.svc:5432",
         ] {
             assert_eq!(found(text), [""; 0], "{text}");
         }

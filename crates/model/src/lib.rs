@@ -16,6 +16,7 @@ pub mod annotations;
 pub mod duration;
 pub mod eso;
 pub mod hash;
+mod holder_name;
 pub mod json;
 mod object;
 mod object_ref;
@@ -24,6 +25,7 @@ pub mod secret;
 mod selector;
 pub mod tree;
 
+pub use holder_name::HolderName;
 pub use object::Object;
 pub use object_ref::ObjectRef;
 pub use selector::Selector;

@@ -31,6 +31,7 @@ use coffer_runtime::client::RateLimit;
 use coffer_runtime::health::Health;
 use coffer_runtime::lease::ElectionConfig;
 use coffer_runtime::metrics::Registry;
+use coffer_trace::holders::nearby::Nearby;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use futures::future::BoxFuture;
@@ -256,6 +257,7 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>, rol
     let resolver = Resolver::new(resolver, caches.clone());
     let field_holds = resolver.connections.field_holds.clone();
     View {
+        nearby: Nearby::new(api.client().clone(), config.clock.clone(), config.kubelet_sync_period),
         api,
         clock: config.clock.clone(),
         caches,
@@ -265,8 +267,5 @@ pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>, rol
         reliant_objects: ReliantObjects::default(),
         unknown_fields: UnknownFields::new(field_holds),
         name_warnings: Default::default(),
-        processes: Default::default(),
-        workloads: Default::default(),
-        copy_searches: Default::default(),
     }
 }

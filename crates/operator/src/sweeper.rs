@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_inventory::input::InputKind;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
@@ -12,7 +11,6 @@ use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 
 use crate::api::object;
-use crate::context::processes::{Listed, Unlisted};
 use crate::context::schedule;
 use crate::context::shared::Shared;
 use crate::credential::ledger::{self, saved};
@@ -123,13 +121,12 @@ async fn sweep_copy(
         if let Some(end) = end.filter(|end| gets_grace && now < *end) {
             return Ok(Some(schedule::span(now, end)));
         }
-        match shared.running(&target.namespace, Some(*note.times().end()), Listed::Pods).await {
-            Ok(running) => {
-                is_kept =
-                    running.reads(InputKind::Secret, &target).iter().any(|it| it.may_have_read(note.times()));
+        match shared.nearby.was_read(&target, note.times()).await {
+            Ok(is_held) => {
+                is_kept = is_held;
                 was_held |= is_kept;
             }
-            Err(Unlisted) => is_kept = note.is_presumed_held(&all) && is_cached(shared, &target),
+            Err(_) => is_kept = note.is_presumed_held(&all) && is_cached(shared, &target),
         }
         is_kept = is_kept || is_reserved && end.is_some() && is_needed(shared, &target).await?;
     }

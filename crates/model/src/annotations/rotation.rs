@@ -16,6 +16,7 @@ use super::receipt::Receipt;
 use super::server::{EmergencyObstacle, Revocation};
 use super::sessions::Client;
 use super::{history, time};
+use crate::HolderName;
 use crate::secret::SecretMap;
 
 /// The annotation that turns rotations on. If an ExternalSecret has it with the value [`WHEN_UNUSED`], each new value
@@ -73,39 +74,6 @@ pub fn rereads_files(annotations: &BTreeMap<String, String>) -> bool {
 /// Whether the annotations of an ExternalSecret pause it.
 pub fn is_paused(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get(PAUSED).is_some_and(|value| value == "true")
-}
-
-/// The namespace and kind in an item of [`Rotation::holders`], which is stored as `[NAMESPACE:]KIND/NAME`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HolderName<'a> {
-    /// The holder's namespace, if it is not that of the rotation.
-    pub namespace: Option<&'a str>,
-    /// The holder's kind, such as `Deployment`.
-    pub kind: &'a str,
-}
-
-impl<'a> HolderName<'a> {
-    /// Parses `[NAMESPACE:]KIND/NAME`. It accepts any string, because a tenant can edit a record.
-    pub fn parse(text: &'a str) -> Self {
-        let start = text.split('/').next().unwrap_or_default();
-        match start.split_once(':') {
-            Some((namespace, kind)) => Self { namespace: Some(namespace), kind },
-            None => Self { namespace: None, kind: start },
-        }
-    }
-
-    /// Whether the holder is a Secret or ConfigMap, which stores a value without using it.
-    pub fn is_copy(self) -> bool {
-        matches!(self.kind, "Secret" | "ConfigMap")
-    }
-
-    /// Whether the holder is a pod, or an object that runs pods.
-    pub(crate) fn is_workload(self) -> bool {
-        matches!(
-            self.kind,
-            "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "Job" | "CronJob" | "Rollout"
-        )
-    }
 }
 
 /// The first stage of a rotation that has not ended.
@@ -423,9 +391,9 @@ pub struct Rotation {
     /// The version of the ExternalSecret whose refresh keeps failing or waits for a stuck rotation, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stuck_refresh: String,
-    /// The objects that may hold an earlier value, each as `[NAMESPACE:]KIND/NAME`.
+    /// The objects that may hold an earlier value.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub holders: Vec<String>,
+    pub holders: Vec<HolderName>,
     /// Whether the last search for holders has succeeded and found none. `holders` is also empty after a failed search.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub clear: bool,
@@ -463,7 +431,7 @@ pub struct Rotation {
     pub leaving: bool,
     /// The Secrets and ConfigMaps that may still contain an already revoked value, and no longer delay the rotation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub revoked_copies: Vec<String>,
+    pub revoked_copies: Vec<HolderName>,
     /// The most recent revocations, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub revocations: Vec<Revocation>,
@@ -542,11 +510,12 @@ impl Rotation {
         self.stage == Stage::Finished || self.stage == Stage::Retiring && self.kept_until.is_some()
     }
 
-    /// Returns `KIND/NAME` of the workload whose failure has halted the restarts, if there is one.
-    pub fn halted_by(&self) -> Option<&str> {
+    /// Returns the workload whose failure has halted the restarts, if there is one.
+    pub fn halted_by(&self) -> Option<HolderName> {
         // Releases up to 0.1.1 named the workload only at the start of the halt's message.
         let from_message = || Some(self.halt.split_once(": ")?.0).filter(|start| !start.contains(' '));
-        self.failed_workload.as_deref().or_else(from_message).filter(|name| !name.is_empty())
+        let name = self.failed_workload.as_deref().or_else(from_message).filter(|name| !name.is_empty())?;
+        Some(name.to_owned().into())
     }
 
     /// Returns when the rotation began: the delivery of the first unverified generation that replaced another, or else

@@ -3,9 +3,10 @@
 use coffer_types::time::rfc3339;
 
 use super::{Owner, STALLED, Shortfall};
+use crate::HolderName;
 use crate::annotations::hand_made::Validity;
 use crate::annotations::login::{CONSUMER_WOULD_FAIL, DELAYED, EXPIRED, REJECTED, WAITING};
-use crate::annotations::rotation::{Generation, HolderName, KEEP_FOR, REVOKE, Rotation, Stage};
+use crate::annotations::rotation::{Generation, KEEP_FOR, REVOKE, Rotation, Stage};
 use crate::annotations::server::EmergencyObstacle;
 use crate::annotations::sessions::Client;
 use crate::eso::Condition;
@@ -37,7 +38,6 @@ impl Reason {
     /// Chooses the most urgent reason that applies to a rotation in `stage`. The arms are in order of precedence.
     pub(super) fn of(owner: &Owner<'_>, record: &Rotation, stage: Stage) -> Self {
         let failure = owner.ready.filter(|ready| !ready.holds()).map(|ready| ready.reason.as_str());
-        let holders = || record.holders.iter().map(|it| HolderName::parse(it));
         let is_at_rest = record.is_at_rest() && stage != Stage::Issuing;
 
         match failure {
@@ -45,8 +45,8 @@ impl Reason {
             Some(EXPIRED) => Self::CredentialExpired,
             _ if !record.halt.is_empty() => Self::WorkloadFailed,
             _ if record.stuck && stage == Stage::Retiring => Self::RevocationFailed,
-            _ if record.stuck && holders().any(HolderName::is_copy) => Self::CopyHasOldValue,
-            _ if record.stuck && holders().any(HolderName::is_workload) => Self::PodHasOldValue,
+            _ if record.stuck && record.holders.iter().any(HolderName::is_copy) => Self::CopyHasOldValue,
+            _ if record.stuck && record.holders.iter().any(HolderName::is_workload) => Self::PodHasOldValue,
             _ if record.stuck && holding_client(record).is_some() => Self::OldLoginInUse,
             _ if !record.unconfirmed.is_empty() => Self::RevocationUnconfirmed,
             _ if owner.shortfall.is_some() => Self::EmergencyIncomplete,
@@ -164,11 +164,8 @@ fn holding_client(record: &Rotation) -> Option<&Client> {
 /// Lists the holders of old values for a message. It names only those that are certainly in the rotation's namespace,
 /// and counts the rest.
 fn describe_holders(record: &Rotation) -> String {
-    let is_local = |text: &&str| {
-        let holder = HolderName::parse(text);
-        holder.namespace.is_none() && (holder.is_workload() || holder.is_copy())
-    };
-    let local = Vec::from_iter(record.holders.iter().map(String::as_str).filter(is_local));
+    let is_local = |it: &&HolderName| it.namespace.is_none() && (it.is_workload() || it.is_copy());
+    let local = Vec::from_iter(record.holders.iter().filter(is_local).map(HolderName::to_string));
     match (local.as_slice(), record.holders.len() - local.len()) {
         ([], _) => "an object in another namespace".to_owned(),
         (_, 0) => local.join(", "),

@@ -5,7 +5,6 @@ pub(crate) mod lockouts;
 pub(crate) mod metrics;
 pub(crate) mod mistakes;
 pub(crate) mod probes;
-pub(crate) mod processes;
 pub(crate) mod reliant;
 pub(crate) mod schedule;
 pub(crate) mod server_clock;

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_inventory::cluster::Inventory;
-use coffer_inventory::shared::Readings;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{Ambient, GeneratorKind};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_resolver::{Lookup as _, Resolver};
 use coffer_runtime::api::Api;
-use coffer_trace::holders::nearby::{Found, Unlisted};
+use coffer_trace::holders::nearby::Nearby;
 use coffer_types::time::Clock;
 
 use super::caches::Caches;
@@ -32,12 +30,8 @@ pub(crate) struct View {
     pub(crate) reliant_objects: ReliantObjects,
     pub(crate) unknown_fields: UnknownFields,
     pub(crate) name_warnings: NameWarnings,
-    /// The latest list of the processes of each namespace.
-    pub(crate) processes: Readings<Inventory>,
-    /// The latest list of the processes of each namespace together with their workloads.
-    pub(crate) workloads: Readings<Inventory>,
-    /// For each namespace, the objects that have the credential of each of its GeneratorStates.
-    pub(crate) copy_searches: Readings<Result<Found, Unlisted>>,
+    /// The search for the holders of values without a rotation.
+    pub(crate) nearby: Nearby,
 }
 
 /// The settings that the controllers read. [`crate::OperatorConfig`] describes them.

@@ -1,22 +1,26 @@
 //! Drives the plan for a replaced credential that only running processes and copies keep valid, until the last of them
-//! is gone.
+//! is gone. It also warns before a lease ends under a process.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_inventory::consumers::reads::volume_lag;
 use coffer_model::annotations::credentials::{self, HELD};
+use coffer_model::annotations::rotation;
 use coffer_model::eso;
 use coffer_model::eso::generator::StateStatus;
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ApiError;
+use coffer_trace::holders::nearby;
 
 use super::ledger::record::Replacement;
 use super::ledger::stored::StoredState;
 use super::ledger::{self, Edit, Ledger};
 use super::observe::deleted;
-use super::plan::{self, Action, Hold, Observed, Occasion};
+use super::plan::{self, Action, Hold, Observed, Occasion, expiry};
 use super::report;
 use crate::api::conditions::set_condition;
-use crate::context::processes;
+use crate::generated::writer;
 
 /// The seconds after a replacement by which a working mirror has followed it.
 const MIRROR_DELAY: i64 = 30;
@@ -33,7 +37,12 @@ pub(super) enum Pass {
 pub(super) async fn step(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
     let StoredState { shared, key, record, .. } = stored;
     let now = shared.clock.now();
+    let term = record.term.filter(|_| record.ends_by_expiry()).zip(record.issued);
+    let nears_end = term.is_some_and(|(term, issued)| expiry::near_end(term, issued, now).is_some());
     let replacement = match record.replacement.filter(|it| !it.runs_out && record.deadline.is_none()) {
+        None if record.replacement.is_none() && (nears_end || credentials::hold(stored.object).is_some()) => {
+            return warn_if_unreplaced(stored).await;
+        }
         None => return Ok(Pass::Wait(None)),
         Some(replacement) if !replacement.awaits_processes => {
             return record_late_mirrors(stored, replacement).await;
@@ -43,13 +52,14 @@ pub(super) async fn step(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
 
     // A lease has no interval in reserve, and a container that is starting may still read it from a file.
     let lag = volume_lag(shared.settings.kubelet_sync_period);
-    if record.ends_by_expiry()
-        && let Ok(wait @ 1..) = u64::try_from(replacement.since + lag + 1 - now.as_second())
-    {
-        return Ok(Pass::Wait(Some(Duration::from_secs(wait))));
+    let until_updated = u64::try_from(replacement.since + lag + 1 - now.as_second()).unwrap_or_default();
+    let until_updated =
+        Some(Duration::from_secs(until_updated)).filter(|it| record.ends_by_expiry() && !it.is_zero());
+    if until_updated.is_some() && !nears_end {
+        return Ok(Pass::Wait(until_updated));
     }
 
-    let again = Pass::Wait(Some(processes::pause(replacement.since, now)));
+    let again = Pass::Wait(Some(nearby::pause(replacement.since, now)));
     let seen = match deleted::of_processes(stored).await {
         // The back-off after an error could outlast the lease.
         Err(error) if record.ends_by_expiry() => {
@@ -63,11 +73,41 @@ pub(super) async fn step(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
     let action =
         plan::plan(&Ledger::of(ledger::records([stored.object])), &observed, now).actions.remove(&key.name);
 
-    let mut edits = action.as_ref().map(|it| it.edits().to_vec()).unwrap_or_default();
+    match action {
+        Some(Action::Expire(_)) if until_updated.is_some() => Ok(again),
+        Some(action) => Ok(if carry_out(stored, &action).await? { Pass::Written } else { again }),
+        None => Ok(again),
+    }
+}
+
+/// Reports a current lease that nears its end, if a process has it and no refresh will replace it.
+async fn warn_if_unreplaced(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
+    let Some(name) = stored.destination.as_ref().and_then(|it| it.secret()) else {
+        return Ok(Pass::Wait(None));
+    };
+    let replaces = |owner: &Arc<ExternalSecret>| {
+        !rotation::is_paused(&owner.annotations)
+            && owner.spec.as_deref().ok().and_then(writer::interval).is_some()
+    };
+    let is_held = !stored.writers().await.iter().any(replaces)
+        && stored.shared.nearby.was_read(&stored.sibling_key(name), i64::MIN..=i64::MAX).await != Ok(false);
+    let hold = if is_held { Hold::Unreplaced } else { Hold::Current };
+    Ok(if carry_out(stored, &Action::Keep(hold, Vec::new())).await? {
+        Pass::Written
+    } else {
+        Pass::Wait(None)
+    })
+}
+
+/// Writes the edits of `action`, and reports or ends the warning about its hold. Returns whether it has written.
+async fn carry_out(stored: &StoredState<'_>, action: &Action) -> Result<bool, ApiError> {
+    let StoredState { shared, key, record, .. } = stored;
+    let now = shared.clock.now();
+    let mut edits = action.edits().to_vec();
     let status: StateStatus = eso::decode_partly(&stored.object.status);
     let mut news = None;
-    match &action {
-        Some(Action::Keep(hold, _)) if let Some(message) = hold.warning((&key.name, record), now) => {
+    match action {
+        Action::Keep(hold, _) if let Some(message) = hold.warning((&key.name, record), now) => {
             shared.metrics.rotations.set_held(key, true);
             let conditions = set_condition(&status.conditions, "Ready", (false, HELD, &message), now);
             if conditions != status.conditions {
@@ -75,20 +115,20 @@ pub(super) async fn step(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
                 news = Some(message);
             }
         }
-        Some(Action::Keep(Hold::Stale(_), _)) => {}
+        Action::Keep(Hold::Stale(_), _) => {}
         // The record of a lease outlasts its warning: a failed renewal can succeed later, and it stays until its expiry.
-        Some(Action::Keep(..) | Action::Expire(_)) if record.ends_by_expiry() => {
+        Action::Keep(..) | Action::Expire(_) if record.ends_by_expiry() => {
             shared.metrics.rotations.set_held(key, false);
             edits.extend(credentials::hold(stored.object).map(|_| Edit::Conditions(Vec::new())));
         }
         _ => {}
     }
     if edits.is_empty() {
-        return Ok(again);
+        return Ok(false);
     }
     stored.edit(&edits).await?;
     news.inspect(|message| report::events::held(stored, message));
-    Ok(Pass::Written)
+    Ok(true)
 }
 
 /// Records when the mirrors of the target have lost the credential. After their next write, nothing would show that,

@@ -1,6 +1,5 @@
 //! The settings with which rotations find and restart the holders of an earlier value.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_lang::label_selector::LabelSelector;
@@ -8,10 +7,13 @@ use coffer_model::Labels;
 use coffer_model::annotations::rotation;
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::ExternalSecret;
-use coffer_trace::holders::{CutOver, Holders};
+use coffer_trace::holders::{CutOver, HolderSearch};
+use coffer_types::SecretBytes;
 
 use super::ledger::saved::keys_containing;
+use super::observe::login::Setting;
 use crate::generated::provenance::Provenance;
+use crate::generated::writer;
 
 /// The most holders of an earlier value whose names are stored in a companion or a GeneratorState.
 pub(crate) const MAX_HOLDERS: usize = 20;
@@ -19,8 +21,8 @@ pub(crate) const MAX_HOLDERS: usize = 20;
 /// The settings of rotations.
 #[derive(Clone)]
 pub struct Rotations {
-    /// The implementation that restarts and finds holders.
-    pub holders: Arc<dyn Holders>,
+    /// The search that finds and restarts holders.
+    pub holders: HolderSearch,
     /// `--rotation-namespaces`; `*` stands for all.
     pub namespaces: Vec<String>,
     /// `--rotation-namespace-selector`: it adds the namespaces that have these labels. An operator for one
@@ -32,7 +34,7 @@ pub struct Rotations {
 
 impl Rotations {
     /// Creates settings that rotate in all namespaces, with the default 30 seconds between the two final searches.
-    pub fn new(holders: Arc<dyn Holders>) -> Self {
+    pub fn new(holders: HolderSearch) -> Self {
         Self {
             holders,
             namespaces: vec!["*".to_owned()],
@@ -55,12 +57,29 @@ impl Rotations {
 /// target does not show that password.
 pub fn cut_over_of_generated(object: &ExternalSecret, index: usize, target: &Secret) -> Option<CutOver> {
     let (mut values, _) = Provenance::of(target, object)?.recover_at(&index.to_string(), target)?;
-    let password = values.remove("password")?;
-    Some(CutOver {
+    Some(cut_over(object, (target, target), values.remove("password")?, false))
+}
+
+/// The end of the password in `target`, if its server takes the next one from there. `wanted` is the target with that.
+pub fn cut_over_of_server(object: &ExternalSecret, target: &Secret, wanted: &Secret) -> Option<CutOver> {
+    let setting = Setting::of(object).ok()?.filter(|it| it.is_after_delivery)?;
+    let password = setting.login(&target.data).ok()?.credential.password;
+    (!password.is_empty()).then(|| cut_over(object, (target, wanted), password, !writer::has_synced(object)))
+}
+
+/// The end of `password`, as the target of `object` goes from `present` to `wanted`.
+pub(crate) fn cut_over(
+    object: &ExternalSecret,
+    (present, wanted): (&Secret, &Secret),
+    password: SecretBytes,
+    is_hand_made: bool,
+) -> CutOver {
+    CutOver {
         secret: object.target(),
-        keys: keys_containing(&target.data, &password),
+        keys: keys_containing(&present.data, &password),
         password,
-        may_be_hidden: false,
+        is_hand_made,
+        acknowledged: wanted.annotation(rotation::ACKNOWLEDGED_HOLDERS).unwrap_or_default().to_owned(),
         rereads_files: rotation::rereads_files(&object.annotations),
-    })
+    }
 }

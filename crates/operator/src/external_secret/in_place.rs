@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::rotation;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::login::Outcome;
 use coffer_resolver::managed;
@@ -12,7 +11,6 @@ use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
 use coffer_trace::holders::CutOver;
-use coffer_types::SecretBytes;
 
 use super::check::{MAX_OUTAGE_PAUSE, MAX_PAUSE, undelivered};
 use super::controller::Controller;
@@ -22,9 +20,10 @@ use super::target::Wanted;
 use crate::credential::act::in_place::{self, PasswordChange, Resumed};
 use crate::credential::act::issue::Delivery;
 use crate::credential::act::searches::UNCOVERED;
+use crate::credential::holders;
 use crate::credential::ledger::saved::keys_containing;
 use crate::credential::observe::hand_made::replaced_login;
-use crate::credential::observe::login::Probe;
+use crate::credential::observe::login::{Probe, Setting};
 use crate::generated::writer;
 use crate::generator::Resolved;
 
@@ -110,18 +109,11 @@ impl Controller {
             return Err(failed(Ending::WriteFailed, why));
         }
 
-        // The template's acknowledgement reaches the target only with the new password.
-        let acknowledged = wanted.annotation(rotation::ACKNOWLEDGED_HOLDERS).unwrap_or_default().split(',');
-        let mut acknowledged_keys = acknowledged.filter_map(|it| it.trim().strip_prefix("Key/"));
-        let may_be_hidden = !is_issued && !acknowledged_keys.any(|key| keys.iter().any(|it| it == key));
-        if let Some(password) =
-            present.as_ref().and_then(|it| it.get("password")).filter(|_| is_held && !is_emergency)
-            && let Some(why) = self.obstacle_to_cut_over(object, (keys, password), may_be_hidden).await
-        {
-            self.pause(object, MAX_OUTAGE_PAUSE, None);
-            let ending = Ending::AwaitsHolders { has_synced: writer::has_synced(object) };
-            let why = format!("a new password would end the present one at once, but {why}");
-            return Err(failed(ending, &why).with_message(format!(": {why}")));
+        let password = present.as_ref().and_then(|it| it.get("password"));
+        if let Some((existing, password)) = existing.zip(password).filter(|_| is_held && !is_emergency) {
+            // A hand-made URL can have the password in another encoding.
+            let cut_over = holders::cut_over(object, (existing, wanted), password.clone(), !is_issued);
+            self.await_holders(object, &CutOver { keys, ..cut_over }).await?;
         }
 
         // The search can take a while.
@@ -133,25 +125,42 @@ impl Controller {
         Ok(Some(PasswordChange { resolved: resolved.clone(), values: values.clone(), present }))
     }
 
-    /// Describes a holder of `password`, which the target has in `keys`, that would not get a new one at once.
-    async fn obstacle_to_cut_over(
+    /// Checks that the target may go from `existing` to `wanted`, if its server then takes the new password from it.
+    pub(super) async fn permit_delivery_to_server(
         &self,
         object: &ExternalSecret,
-        (keys, password): (Vec<String>, &SecretBytes),
-        may_be_hidden: bool,
-    ) -> Option<String> {
-        let Some(rotations) = self.shared.rotations_in(&object.key.namespace) else {
-            return Some(UNCOVERED.to_owned());
+        existing: &Secret,
+        wanted: &Secret,
+    ) -> Result<(), End> {
+        let Some(setting) = Setting::of(object).ok().flatten() else { return Ok(()) };
+        let (Ok(present), Ok(new)) = (setting.login(&existing.data), setting.login(&wanted.data)) else {
+            return Ok(());
         };
-        let rereads_files = rotation::rereads_files(&object.annotations);
-        let cut_over = CutOver {
-            secret: object.target(),
-            keys,
-            password: password.clone(),
-            may_be_hidden,
-            rereads_files,
+        let ends_password = present.credential != new.credential && !self.has_leaked_credential(object);
+        let Some(cut_over) = holders::cut_over_of_server(object, existing, wanted).filter(|_| ends_password)
+        else {
+            return Ok(());
         };
-        rotations.holders.obstacle_to(&cut_over).await
+        // Nobody loses a password that does not work.
+        match setting.try_login(&present, &self.login_context(object)).await {
+            Outcome::Rejected(_) => Ok(()),
+            _ => self.await_holders(object, &cut_over).await,
+        }
+    }
+
+    /// Ends the refresh if a holder of the present password would not get a new one at once.
+    async fn await_holders(&self, object: &ExternalSecret, cut_over: &CutOver) -> Result<(), End> {
+        let why = match self.shared.rotations_in(&object.key.namespace) {
+            Some(rotations) => match Box::pin(rotations.holders.obstacle(cut_over)).await {
+                Some(holder) => holder.to_string(),
+                None => return Ok(()),
+            },
+            None => UNCOVERED.to_owned(),
+        };
+        self.pause(object, MAX_OUTAGE_PAUSE, None);
+        let ending = Ending::AwaitsHolders { has_synced: writer::has_synced(object) };
+        let why = format!("a new password would end the present one at once, but {why}");
+        Err(failed(ending, &why).with_message(format!(": {why}")))
     }
 
     /// Changes the password on its server, and writes the target. Returns the target's UID.

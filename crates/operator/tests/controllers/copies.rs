@@ -33,16 +33,12 @@ pub(crate) fn reflect(api: &Server, name: &str) {
     }
 }
 
-pub(crate) fn put_copy(world: &World, name: &str, value: &str) {
+fn put_copy(world: &World, name: &str, value: &str) {
     world.api.put(SECRETS, "ns", name, json!({"data": {"token": encode(value)}}));
 }
 
-pub(crate) fn put_config_map(world: &World, name: &str, text: &str) {
-    world.api.put("configmaps", "ns", name, json!({"data": {"ENDPOINT": text}}));
-}
-
 /// Starts the pod `name`, whose only container has these fields.
-pub(crate) fn start_pod_with(world: &World, name: &str, mut container: Json) {
+fn start_pod_with(world: &World, name: &str, mut container: Json) {
     container["name"] = "app".into();
     world.api.put(PODS, "ns", name, json!({"spec": {"nodeName": "node", "containers": [container]}}));
     start_container(world, ("ns", name));
@@ -158,7 +154,7 @@ async fn a_token_stays_valid_while_its_copies_cannot_be_searched() {
     world.api.forbid("cronjobs");
     world.pass(seconds(2 * HOUR)).await;
     assert_eq!(tokens.live(), [1, 2, 3]);
-    assert!(world.events("es").contains("the cronjobs of the namespace cannot be listed"));
+    assert!(world.events("es").contains("the cronjobs of a namespace cannot be listed"));
     operator.end().await;
 }
 

@@ -63,10 +63,36 @@ async fn a_held_lease_alerts_before_its_end() {
     assert!(fixture.valid_after(2).await.contains(&1) && fixture.alerts());
     let events = world.events("es");
     for part in
-        ["pod web may have started", "its lease ends at 2026-01-02T12:04:05Z", "auth/token/renew-accessor"]
+        ["pod web may have started", "Its lease ends at 2026-01-02T12:04:05Z", "auth/token/renew-accessor"]
     {
         assert!(events.contains(part), "{events}");
     }
+}
+
+#[tokio::test]
+async fn a_lease_that_nothing_replaces_alerts_before_its_end_if_a_pod_has_it() {
+    for has_pod in [true, false] {
+        let fixture @ Fixture { world, .. } = &Fixture::new("0s", 9).await;
+        if !has_pod {
+            world.api.delete_object(PODS, "ns", "web");
+        }
+        fixture.valid_after(5).await;
+        assert!(!fixture.alerts());
+        assert_eq!((fixture.valid_after(2).await, fixture.alerts()), (vec![1], has_pod));
+        assert_eq!(world.events("es").contains("no refresh will replace it"), has_pod);
+    }
+}
+
+#[tokio::test]
+async fn a_short_lease_alerts_as_soon_as_it_is_replaced() {
+    let mut world = World::new();
+    Tokens::install(&mut world).0.lock().lease = Some((seconds(300), seconds(300)));
+    world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    let metrics = Arc::<Registry>::default();
+    let _operator = world.start("operator", |config| config.metrics = metrics.clone()).await;
+    start_pod(&world, ("ns", "web"), "es", Usage::Variable);
+    world.pass(seconds(230)).await;
+    assert!(metrics.render().contains("coffer_credential_held{"));
 }
 
 #[tokio::test]

@@ -40,8 +40,9 @@ static ALLOWED: LazyLock<BTreeSet<(String, String)>> = LazyLock::new(|| {
 });
 
 /// Returns an error for the first request that the role would deny. It ignores the kind Token, which only tests
-/// have.
+/// have, and the searches of rotations, which have a role of their own.
 pub(crate) fn check(requests: &[Request]) -> Result<(), String> {
+    let requests = requests.iter().filter(|it| it.client != crate::rotation::outside::SEARCH);
     for Request { method, location: Location { plural, name, .. }, .. } in requests {
         let verb = match *method {
             Method::GET if name.is_empty() => "list",

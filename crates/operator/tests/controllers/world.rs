@@ -80,6 +80,21 @@ impl World {
         world
     }
 
+    /// Like [`Self::new`], with the times, the discovery and the node that a search of the cluster needs.
+    pub(crate) fn searchable() -> Self {
+        let world = Self::new();
+        world.api.track_times();
+        world.api.serve_groups(&[
+            "apps",
+            "batch",
+            "coordination.k8s.io",
+            "networking.k8s.io",
+            "external-secrets.io",
+        ]);
+        world.api.put("nodes", "", "node", json!({}));
+        world
+    }
+
     /// Creates the namespace `name`, or replaces it with one that has these labels.
     pub(crate) fn namespace(&self, name: &str, labels: Json) {
         let mut labels = labels;

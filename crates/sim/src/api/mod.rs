@@ -50,6 +50,11 @@ impl Server {
         self.state.lock().tracks_times = true;
     }
 
+    /// Lets discovery name these API groups, so that searches skip all others. It names none of their resources.
+    pub fn serve_groups(&self, groups: &'static [&'static str]) {
+        self.state.lock().groups = Some(groups);
+    }
+
     /// Holds back all watch events, or releases them.
     pub fn delay_watches(&self, delayed: bool) {
         let mut state = self.state.lock();
@@ -260,7 +265,9 @@ impl Server {
         let mut state = self.state.lock();
         if matches!(&*request.path, "/readyz" | "/apis") {
             let is_denied = state.forbidden.contains(&request.path);
-            return Some(if is_denied { failure(403, "denied") } else { success(&json!({})) });
+            let groups = state.groups.map(|all| Json::from_iter(all.iter().map(|it| json!({"name": it}))));
+            let body = Json::from_iter(groups.map(|it| ("groups", it)));
+            return Some(if is_denied { failure(403, "denied") } else { success(&body) });
         }
 
         let plural = &request.location.plural;

@@ -52,6 +52,8 @@ pub struct Request {
     pub query: String,
     /// The header `Accept`.
     pub accept: String,
+    /// Whether it is a server-side apply.
+    pub(super) is_apply: bool,
     /// The size of the response's body. It is 0 for a watch, and for a request that got a fault.
     pub response_bytes: usize,
 }
@@ -76,6 +78,7 @@ impl Request {
             subresource: part(2).to_owned(),
             query: head.uri.query().unwrap_or_default().to_owned(),
             accept: accept.unwrap_or_default().to_owned(),
+            is_apply: head.headers.get("content-type").is_some_and(|it| it == "application/apply-patch+yaml"),
             response_bytes: 0,
         }
     }

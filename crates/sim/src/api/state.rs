@@ -29,6 +29,8 @@ pub(super) struct State {
     pub(super) watched_bytes: usize,
     /// The fault of each request whose `METHOD path?query` contains the text.
     pub(super) faults: Vec<(String, Fault)>,
+    /// The API groups that discovery names, if it works.
+    pub(super) groups: Option<&'static [&'static str]>,
     /// The resources whose CRD is not installed. Requests for them get 404.
     pub(super) absent: BTreeSet<String>,
     /// The resources, or discovery and health paths, whose requests get 403.

@@ -28,6 +28,9 @@ impl State {
                 self.objects.get(location).map_or_else(not_found, |_| success(&token(location, &body)))
             }
             Method::POST => self.create(location, body),
+            Method::PATCH if request.is_apply && !self.objects.contains_key(location) => {
+                self.create(location, body)
+            }
             Method::PUT | Method::PATCH => self.update(request, body),
             Method::DELETE => self.delete(location, &body),
             _ => failure(405, "no such method"),

@@ -147,7 +147,7 @@ impl UnderWay {
             kind: ChangeKind::RotationInProgress,
             standing: Standing::InProgress,
             obstacle: if obstacle.is_empty() { stage.to_string() } else { obstacle.clone() },
-            failed_workloads: rotation.halted_by().map(str::to_owned).into_iter().collect(),
+            failed_workloads: rotation.halted_by().map(String::from).into_iter().collect(),
             message: if obstacle.is_empty() { stage.to_string() } else { format!("{stage}; {obstacle}") },
             restarts: if *stage == Stage::Rolling { Restarts::All } else { Restarts::None },
             ..Self::default()

@@ -9,14 +9,33 @@ use coffer_inventory::pod::Pod;
 use coffer_inventory::workload::listing::{for_each, listed_controller};
 use coffer_model::json::items;
 use coffer_runtime::api::{ApiError, ObjectKey, PODS};
+use coffer_types::time::Timestamp;
 use kube::Client;
 use serde::Deserialize as _;
 use serde_json::Value as Json;
 
-use super::PodAddress;
+/// One address of a pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodAddress {
+    /// The IP address.
+    pub address: String,
+    /// The pod's name.
+    pub pod: String,
+    /// `KIND/NAME` of the item of [`super::HolderSearch::workloads`] that stands for the pod.
+    pub workload: String,
+    /// When the pod was created, if it uses the rotated Secret.
+    pub consumer_since: Option<Timestamp>,
+}
 
-/// The addresses of the live pods in the namespace of `secret`, each with its workload as [`super::Holders::workloads`]
-/// lists it.
+impl PodAddress {
+    /// The address of a pod that does not use the rotated Secret.
+    pub fn new(address: String, pod: String, workload: String) -> Self {
+        Self { address, pod, workload, consumer_since: None }
+    }
+}
+
+/// The addresses of the live pods in the namespace of `secret`, each with its workload as
+/// [`super::HolderSearch::workloads`] lists it.
 pub(super) async fn pod_addresses(client: &Client, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
     let namespace = &secret.namespace;
     let mut controllers = BTreeMap::new();

@@ -6,7 +6,7 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::terminal::printable;
 
-use super::StaleCopy;
+use super::{Holder, StaleCopy};
 use crate::evaluate::facts::Trace;
 use crate::output::finding::{Finding, FindingKind, Part, Severity, TracedCopy};
 use crate::output::standing::Outlook;
@@ -22,24 +22,21 @@ pub(super) fn is_held_by(trace: &Trace, copy: &ObjectRef) -> bool {
     holds(trace).filter_map(Finding::copy).any(|it| it.object == *copy)
 }
 
-/// The message of the finding that blocks a revocation and is least likely to end by itself, with that prospect.
+/// The subject of the finding that blocks a revocation and is least likely to end by itself, with that prospect.
 /// `may_render` says that a deployment tool may still write the new value into other objects, so that findings in those
 /// are expected to end.
-pub(super) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlook)> {
+pub(super) fn obstacle(trace: &Trace, may_render: bool) -> Option<(Holder, Outlook)> {
     let outlook =
         |it: &Finding| if may_render && it.part == Part::Elsewhere { Outlook::Passing } else { it.outlook };
     let worst = holds(trace).rev().max_by_key(|it| (outlook(it), it.severity == Severity::Problem))?;
 
-    Some((with_advice(worst, trace), outlook(worst)))
+    Some((holder(worst, trace), outlook(worst)))
 }
 
-/// The message of `finding`, with the way to stop waiting for it if there is one.
-pub(super) fn with_advice(finding: &Finding, trace: &Trace) -> String {
-    let message = &finding.message;
-    printable(&match &finding.waiver {
-        Some(waiver) => format!("{message}; {}", advice(waiver, trace)),
-        None => message.clone(),
-    })
+/// The subject of `finding`.
+pub(super) fn holder(finding: &Finding, trace: &Trace) -> Holder {
+    let override_advice = finding.waiver.as_ref().map(|it| printable(&advice(it, trace)));
+    Holder::Traced { message: printable(&finding.message), override_advice }
 }
 
 /// The advice on how a person can make a rotation stop waiting for a holder or a failed list. A deleted Secret has no
@@ -68,7 +65,7 @@ pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
 }
 
 /// The ranges of Unix times in which the remaining holders have read their values, or `None` if one cannot be
-/// dated. See [`super::Inspection::stale_reads`].
+/// dated. See [`super::Held::reads`].
 pub(super) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
     let mut reads = trace.stale_reads.clone()?;
     for finding in holds(trace) {
@@ -92,7 +89,7 @@ pub(super) fn stale_copies(trace: &Trace) -> Vec<StaleCopy> {
         // Any other copy only shares a value that has not changed, so its pods are not this rotation's to restart.
         let is_concerned = copy.lacks_value || copy.has_new_value;
         (copy.object.kind == SECRETS.kind && key != own && is_concerned)
-            .then(|| StaleCopy::new(key, copy.lacks_value))
+            .then_some(StaleCopy { secret: key, lacks_value: copy.lacks_value })
     };
     holds(trace).filter_map(|it| stale(it.copy()?)).collect()
 }

@@ -1,8 +1,8 @@
 //! The operator's search as a command runs it, with its caller's rights, and what the caller sees beyond it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coffer_model::HolderName;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use kube::{Client, Error};
@@ -40,9 +40,8 @@ impl Forecast {
         let holders = names::holders(&trace, |_| true);
 
         // Isolation hides nothing in the own namespace.
-        let is_elsewhere = |name: &String| name.split('/').next().is_some_and(|it| it.contains(':'));
-        let mut not_awaited =
-            Vec::from_iter(holders.iter().filter(|it| is_isolated && is_elsewhere(it)).cloned());
+        let mut not_awaited = holders.clone();
+        not_awaited.retain(|it| is_isolated && it.namespace.is_some());
         if !not_awaited.is_empty() {
             let isolated = Options {
                 isolation: Some(Isolation::new(&secret.namespace)),
@@ -51,11 +50,12 @@ impl Forecast {
                 ..options
             };
             let trace = self::trace(client, secret, &isolated).await?;
-            let seen = BTreeSet::from_iter(
-                names::holders(&trace, |_| true).into_iter().chain(names::hidden_holders(&trace)),
-            );
+            let mut seen = names::holders(&trace, |_| true);
+            seen.extend(trace.hidden_copies.keys().map(|it| HolderName::new(it, &trace.namespace)));
             not_awaited.retain(|it| !seen.contains(it));
         }
+        let [holders, not_awaited] =
+            [holders, not_awaited].map(|it| it.into_iter().map(String::from).collect());
         Ok(Self { trace, holders, not_awaited })
     }
 
@@ -81,7 +81,7 @@ pub async fn left_behind(
         trace(client, secret, &Options { value_search, ..searching(options, &secret.name, false) }).await?;
     let stale = trace.copies.iter().filter(|it| it.traced.lacks_value && !it.traced.is_declared);
     let elsewhere = stale.filter(|it| it.namespace != secret.namespace);
-    Ok(elsewhere.map(|it| names::name(&it.traced.object, &secret.namespace)).collect())
+    Ok(elsewhere.map(|it| HolderName::new(&it.traced.object, &secret.namespace).into()).collect())
 }
 
 async fn trace(client: &Client, secret: &ObjectKey, options: &Options) -> Result<Trace, Error> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coffer_model::ObjectRef;
+use coffer_model::{HolderName, ObjectRef};
 use coffer_runtime::api::ObjectKey;
 use parking_lot::Mutex;
 
@@ -37,7 +37,7 @@ impl Hidden {
         for (copy, _) in
             copies.iter().filter(|(it, value)| **value == CopiedValue::Old && !earlier.contains_key(it))
         {
-            tracing::info!(%secret, copy = names::name(copy, ""), "another namespace has an earlier value");
+            tracing::info!(%secret, copy = %HolderName::new(copy, ""), "another namespace has an earlier value");
         }
 
         if !copies.is_empty() {
@@ -56,18 +56,4 @@ impl Hidden {
             }
         }
     }
-}
-
-/// What the namespace of `secret` is told about a hidden copy that has `value`, and holds its rotation.
-pub(super) fn obstacle(secret: &ObjectKey, value: CopiedValue) -> String {
-    let (problem, flag) = match value {
-        CopiedValue::Old => ("a copy in another namespace has an earlier value", ""),
-        CopiedValue::Current => {
-            ("the pods of a copy in another namespace may have an earlier value", " --wait")
-        }
-    };
-    let ObjectKey { namespace, name } = secret;
-    format!(
-        "{problem}; an administrator finds it in the operator's log, or with: coffer trace -n {namespace} secret/{name}{flag}"
-    )
 }

@@ -2,12 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use async_trait::async_trait;
+use coffer_model::HolderName;
 use coffer_providers::contract::SecretMap;
-use coffer_restart::RestartListener;
-use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
+
+use super::Holder;
 
 /// A request to find and restart whatever still holds an earlier value of a Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,8 +25,8 @@ pub struct Inquiry {
     /// Whether the server already rejects the previous value. All workloads then restart at once, before the first
     /// search.
     pub is_cut_over: bool,
-    /// The holders that the last [`Sighting::Holders`] has named. A copy among them may have been deleted since.
-    pub known: Vec<String>,
+    /// The holders that the last [`Held`] has named. A copy among them may have been deleted since.
+    pub known: Vec<HolderName>,
     /// Further earlier values, which the companion lacks: those of a deleted ExternalSecret or a lost companion.
     pub issued: Vec<SecretMap>,
     /// The secrets among `issued` that a person has created, and that the rotation revokes.
@@ -40,105 +41,11 @@ pub struct Inquiry {
     pub awaited_server: Option<String>,
 }
 
-/// A planned change after which the password in a Secret stops working at once.
-pub struct CutOver {
-    /// The Secret.
-    pub secret: ObjectKey,
-    /// The keys that contain the password.
-    pub keys: Vec<String>,
-    /// The password that will end.
-    pub password: SecretBytes,
-    /// Whether a person has chosen that password, and nobody has confirmed that isolation hides no copy of it.
-    pub may_be_hidden: bool,
-    /// Whether every program reads its mounted files again, as `coffer.dev/files-reread` declares.
-    pub rereads_files: bool,
-}
-
 impl Inquiry {
     /// Whether the earlier credential keeps working, so that a workload loses nothing by waiting for its turn.
     pub fn is_paced(&self) -> bool {
         !self.is_urgent && !self.is_cut_over && self.awaited_server.is_none()
     }
-}
-
-/// Finds the pods, workloads and copies that use a Secret.
-#[async_trait]
-pub trait Holders: Send + Sync {
-    /// Creates the [`Inspection`] for `inquiry`. This sends no request.
-    fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection>;
-
-    /// Describes a holder of the password that would not get a new one right after `cut_over`, with its remedy. A
-    /// failed search counts as one.
-    async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String>;
-
-    /// Whether a pod that has not ended uses `secret`. `None` if the lookup fails.
-    async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool>;
-
-    /// The Secrets and ConfigMaps that have a value of `secret` now, as [`Inquiry::known`] names them.
-    async fn copies(&self, secret: &ObjectKey) -> Result<Vec<String>, ApiError>;
-
-    /// The manifests of the workloads in `namespace`, and of the pods that belong to none, each with its `kind`.
-    async fn workloads(&self, namespace: &str) -> Result<Vec<serde_json::Value>, ApiError>;
-
-    /// The addresses of the pods in the namespace of `secret` that have not ended, except for those that use their node's.
-    async fn pod_addresses(&self, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError>;
-}
-
-/// One address of a pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PodAddress {
-    /// The IP address.
-    pub address: String,
-    /// The pod's name.
-    pub pod: String,
-    /// `KIND/NAME` of the item of [`Holders::workloads`] that stands for the pod.
-    pub workload: String,
-    /// When the pod was created, if it uses the rotated Secret.
-    pub consumer_since: Option<Timestamp>,
-}
-
-impl PodAddress {
-    /// The address of a pod that does not use the rotated Secret.
-    pub fn new(address: String, pod: String, workload: String) -> Self {
-        Self { address, pod, workload, consumer_since: None }
-    }
-}
-
-/// The searches and restarts for one [`Inquiry`]. Its calls can be cancelled and repeated.
-#[async_trait]
-pub trait Inspection: Send {
-    /// Looks for whoever may hold an earlier value. A failure counts as a holder.
-    async fn search(&mut self) -> Sighting;
-
-    /// For each holder of the last search, the Unix times between which it has read the Secret. It holds no value that
-    /// the Secret had at another time. `None` unless all holders are copies or pods that no longer read the Secret.
-    fn stale_reads(&self) -> Option<Vec<RangeInclusive<i64>>>;
-
-    /// The copies of the Secret that the last search has found to be stale, or to have stale consumers.
-    fn stale_copies(&self) -> Vec<StaleCopy>;
-
-    /// `KIND/NAME` of the workload that has failed, if it is known. Call this after [`Rollout::Failed`].
-    fn failed_workload(&self) -> Option<String> {
-        None
-    }
-
-    /// Registers `listener`, which is called for each workload restart that [`Self::restart`] or
-    /// [`Self::restart_copies`] begins.
-    fn on_restart(&mut self, _listener: RestartListener) {}
-
-    /// Sets the copies of the rotated Secret whose stale consumers [`Self::restart`] also restarts, after those of the
-    /// rotated Secret itself. This call restarts nothing.
-    fn include_copies(&mut self, _secrets: Vec<ObjectKey>) {}
-
-    /// Restarts the stale consumers of these copies of the rotated Secret now, for all copies concurrently. It is for
-    /// copies that cannot wait for their turn, because the earlier credential has ended or is about to. It reports
-    /// nothing, but a later [`Self::restart`] sees the result.
-    async fn restart_copies(&mut self, _secrets: Vec<ObjectKey>) {}
-
-    /// Restarts the stale workloads of the rotated Secret, then those of the copies from [`Self::include_copies`], and
-    /// describes each step to `progress`. It is called again after a workload has failed. Unless the earlier credential
-    /// has ended or the rotation is urgent, it has to leave the others alone until that workload works.
-    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout;
 }
 
 /// A Secret that has or had a value of the rotated one.
@@ -148,13 +55,6 @@ pub struct StaleCopy {
     pub secret: ObjectKey,
     /// If it is false, the copy has the new value and only its consumers are stale.
     pub lacks_value: bool,
-}
-
-impl StaleCopy {
-    /// A copy in `secret`.
-    pub fn new(secret: ObjectKey, lacks_value: bool) -> Self {
-        Self { secret, lacks_value }
-    }
 }
 
 /// What a search for the holders of a Secret's earlier values has found.
@@ -168,19 +68,21 @@ pub enum Sighting {
     /// Nobody holds an earlier value, but a workload will need the current one, and no pod has worked with it yet.
     Untried,
     /// Somebody may hold an earlier value.
-    Holders {
-        /// A description of the first holder.
-        obstacle: String,
-        /// The names of the objects that may hold one.
-        names: Vec<String>,
-    },
-    /// Somebody may hold an earlier value, and neither a restart nor time will change that.
-    Stuck {
-        /// A description of the first such holder, with what a person can do.
-        obstacle: String,
-        /// The names of the objects that may hold one.
-        names: Vec<String>,
-    },
+    Held(Held),
+}
+
+/// The holders that a search has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Held {
+    /// The one that is least likely to go by itself.
+    pub first: Holder,
+    /// The objects that may hold an earlier value.
+    pub names: Vec<HolderName>,
+    /// Whether neither a restart nor time will end the hold.
+    pub needs_person: bool,
+    /// For each holder, the Unix times between which it has read the Secret. It holds no value that the Secret had at
+    /// another time. `None` unless all holders are copies or pods that no longer read the Secret.
+    pub reads: Option<Vec<RangeInclusive<i64>>>,
 }
 
 /// How far the restarts of the workloads with an earlier value have come.
@@ -193,5 +95,10 @@ pub enum Rollout {
     /// A workload cannot be restarted until a person acts, for this reason.
     Stuck(String),
     /// A workload has failed with the new value. Unless the inquiry is urgent, the others were left alone.
-    Failed(String),
+    Failed {
+        /// How it has failed.
+        why: String,
+        /// Its `KIND/NAME`, if that is known.
+        workload: Option<String>,
+    },
 }

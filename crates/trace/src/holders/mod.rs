@@ -3,42 +3,44 @@
 //! | Scope | Used | Searches | Modules |
 //! |---|---|---|---|
 //! | the cluster | by a rotation | all that a trace does, and restarts the holders | `search`, `findings`, `hidden`, `cut_over`, `restarts` |
-//! | one namespace | by any other revocation | its objects by value; the operator adds the processes and the mirrors that it knows | `nearby` |
+//! | one namespace | by any other revocation | its objects by value, their mirrors, and the processes of both | `nearby` |
 //!
-//! `forecast` runs the first for a command. This module revokes nothing.
+//! Both return a [`Holder`]. `forecast` runs the first for a command. This module revokes nothing.
 
 mod addresses;
 mod cut_over;
 mod findings;
 pub mod forecast;
 mod hidden;
+mod holder;
 mod inquiry;
+mod inspection;
 pub mod names;
 pub mod nearby;
 mod restarts;
 mod search;
 mod trouble;
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::workload::listing::workloads;
+use coffer_model::HolderName;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
 use coffer_resolver::TrustedNamespaces;
-use coffer_restart::{Request, RestartListener, SharedReadings};
+use coffer_restart::{Request, SharedReadings};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_types::time::Clock;
 use kube::Client;
 
-pub use self::cut_over::Obstacle;
+pub use self::addresses::PodAddress;
+pub use self::cut_over::CutOver;
 pub use self::findings::failed_lists;
 use self::hidden::Hidden;
-pub use self::inquiry::{CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy};
-use self::restarts::Restarts;
-use self::search::Search;
+pub use self::holder::{Holder, Unlisted};
+pub use self::inquiry::{Held, Inquiry, Rollout, Sighting, StaleCopy};
+pub use self::inspection::Inspection;
 use crate::report::gather::{self, PassThread, Passes};
 use crate::search::copies::isolation::Isolation;
 use crate::search::copies::values::ValueSearch;
@@ -91,6 +93,38 @@ impl HolderSearch {
         }
     }
 
+    /// Whether a pod that has not ended uses `secret`. `None` if the lookup fails.
+    pub async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool> {
+        Box::pin(gather::is_used(&self.client, secret, &*self.clock)).await
+    }
+
+    /// The Secrets and ConfigMaps that have a value of `secret` now.
+    ///
+    /// # Errors
+    /// If the request for the Secret fails.
+    pub async fn copies(&self, secret: &ObjectKey) -> Result<Vec<HolderName>, ApiError> {
+        let options = searching(self.options_in(&secret.namespace), &secret.name, false);
+        let trace = self.passes.trace(secret.clone(), options).await?;
+        self.hidden.note(&trace);
+        Ok(names::copies(&trace, |_| true).map(|it| HolderName::new(it, &secret.namespace)).collect())
+    }
+
+    /// The manifests of the workloads in `namespace`, and of the pods that belong to none, each with its `kind`.
+    ///
+    /// # Errors
+    /// If a list fails.
+    pub async fn workloads(&self, namespace: &str) -> Result<Vec<serde_json::Value>, ApiError> {
+        workloads(&self.client, namespace).await
+    }
+
+    /// The addresses of the live pods in the namespace of `secret`, except for those that use their node's.
+    ///
+    /// # Errors
+    /// If a list fails.
+    pub async fn pod_addresses(&self, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
+        addresses::pod_addresses(&self.client, secret).await
+    }
+
     /// The options for tracing a Secret of `namespace`. Unless that namespace is trusted, only whole, long values are
     /// compared with those of others.
     fn options_in(&self, namespace: &str) -> Options {
@@ -132,84 +166,4 @@ pub fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Opt
 /// A rotation applies what its ExternalSecret declares to the pods of copies too.
 fn file_reads(rereads_files: bool) -> FileReads {
     if rereads_files { FileReads::Repeated } else { FileReads::Once }
-}
-
-#[async_trait]
-impl Holders for HolderSearch {
-    async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String> {
-        self.obstacle(cut_over).await.map(|(Obstacle::Holder(why) | Obstacle::Doubt(why))| why)
-    }
-
-    async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool> {
-        gather::is_used(&self.client, secret, &*self.clock).await
-    }
-
-    async fn copies(&self, secret: &ObjectKey) -> Result<Vec<String>, ApiError> {
-        let options = searching(self.options_in(&secret.namespace), &secret.name, false);
-        let trace = self.passes.trace(secret.clone(), options).await?;
-        self.hidden.note(&trace);
-        Ok(names::copies(&trace, |_| true).map(|it| names::name(it, &secret.namespace)).collect())
-    }
-
-    async fn workloads(&self, namespace: &str) -> Result<Vec<serde_json::Value>, ApiError> {
-        workloads(&self.client, namespace).await
-    }
-
-    async fn pod_addresses(&self, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
-        addresses::pod_addresses(&self.client, secret).await
-    }
-
-    fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
-        Box::new(RotationInspection {
-            clock: self.clock.clone(),
-            restarts: Restarts::new(self.clone(), &inquiry),
-            search: Search::new(self.clone(), inquiry),
-        })
-    }
-}
-
-/// Searches for the holders of one rotation's earlier values and restarts them, when the operator asks.
-struct RotationInspection {
-    clock: Arc<dyn Clock>,
-    search: Search,
-    restarts: Restarts,
-}
-
-#[async_trait]
-impl Inspection for RotationInspection {
-    async fn search(&mut self) -> Sighting {
-        self.search.run().await
-    }
-
-    fn stale_reads(&self) -> Option<Vec<RangeInclusive<i64>>> {
-        self.search.stale_reads.clone()
-    }
-
-    fn stale_copies(&self) -> Vec<StaleCopy> {
-        self.search.stale_copies.clone()
-    }
-
-    fn failed_workload(&self) -> Option<String> {
-        self.restarts.failed_workload.clone()
-    }
-
-    fn on_restart(&mut self, listener: RestartListener) {
-        self.restarts.options.on_restart = Some(listener);
-    }
-
-    fn include_copies(&mut self, secrets: Vec<ObjectKey>) {
-        self.restarts.copies = secrets;
-    }
-
-    async fn restart_copies(&mut self, secrets: Vec<ObjectKey>) {
-        self.restarts.run_side_by_side(secrets).await;
-    }
-
-    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
-        let begun = self.clock.monotonic();
-        let rollout = self.restarts.run(progress).await;
-        // New pods are expected to be unready while a restart waits for them.
-        self.search.trouble.excuse(self.clock.monotonic().saturating_sub(begun));
-        rollout
-    }
 }

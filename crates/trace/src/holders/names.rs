@@ -1,29 +1,21 @@
-//! The form `[NAMESPACE:]KIND/NAME`, in which records and reports have holders. Pure.
+//! The holders in a trace, as records and reports name them. Pure.
 
 use std::collections::BTreeSet;
 
 use coffer_inventory::input::{Input, InputKind, is_name};
 use coffer_inventory::verdict::Verdict;
-use coffer_model::ObjectRef;
-use coffer_types::terminal::printable;
+use coffer_model::{HolderName, ObjectRef};
 
 use crate::evaluate::facts::Trace;
 
-/// The sorted names of the workloads and copies in `trace` whose verdict `counts` accepts, and of the
-/// unacknowledged holders that cannot be checked.
-pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
-    let name = |object: &str, namespace: &str| qualified(object, namespace, &trace.namespace);
-    let workloads = trace.workloads.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.name, ""));
-    let copies =
-        trace.copies.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.object, &it.namespace));
+/// The workloads and copies in `trace` whose verdict `counts` accepts, and the unacknowledged holders that cannot be
+/// checked.
+pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> BTreeSet<HolderName> {
+    let workloads = trace.workloads.iter().filter(|it| counts(it.verdict)).map(|it| it.name.clone());
     let unchecked = trace.unchecked_holders.iter().filter(|it| !it.acknowledged);
-    let all = workloads.chain(copies).chain(unchecked.map(|it| name(&it.object, &it.namespace)));
-    Vec::from_iter(BTreeSet::from_iter(all))
-}
-
-/// The names of the copies that an isolated `trace` hides. They are only for a caller who could list them.
-pub(super) fn hidden_holders(trace: &Trace) -> impl Iterator<Item = String> {
-    trace.hidden_copies.keys().map(|it| name(it, &trace.namespace))
+    let named = workloads.chain(unchecked.map(|it| it.name(&trace.namespace))).map(HolderName::from);
+    let copies = trace.copies.iter().filter(|it| counts(it.verdict));
+    named.chain(copies.map(|it| HolderName::new(&it.traced.object, &trace.namespace))).collect()
 }
 
 /// The Secrets and ConfigMaps that `trace` has found to be copies, and whose verdict `counts` accepts.
@@ -39,23 +31,10 @@ pub fn input(object: &ObjectRef) -> Option<Input> {
     Some(Input::new(kind, &object.name))
 }
 
-/// Formats `object` as `KIND/NAME` for a rotation's record, preceded by `NAMESPACE:` unless it is in the namespace
-/// `home`.
-pub fn name(object: &ObjectRef, home: &str) -> String {
-    qualified(&object.to_string(), object.namespace.as_deref().unwrap_or_default(), home)
-}
-
-/// Parses a `name` from a record of the namespace `home`. It is the inverse of [`name`].
-pub fn decode(name: &str, home: &str) -> Option<ObjectRef> {
-    let (start, name) = name.split_once('/')?;
-    let (namespace, kind) = start.split_once(':').unwrap_or((home, start));
+/// The object that a record of the namespace `home` has as `holder`, unless that is no valid name.
+pub fn locate(holder: &HolderName, home: &str) -> Option<ObjectRef> {
+    let namespace = holder.namespace.as_deref().unwrap_or(home);
     // A tenant can edit a record, and both parts go into a URL.
-    (is_name(namespace) && is_name(name)).then(|| ObjectRef::new(kind, namespace, name))
-}
-
-fn qualified(object: &str, namespace: &str, home: &str) -> String {
-    match namespace.is_empty() || namespace == home {
-        true => printable(object),
-        false => printable(&format!("{namespace}:{object}")),
-    }
+    (is_name(namespace) && is_name(&holder.name))
+        .then(|| ObjectRef::new(&holder.kind, namespace, &holder.name))
 }

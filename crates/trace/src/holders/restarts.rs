@@ -24,7 +24,6 @@ const URGENT_TOLERANCE: usize = 2;
 pub(super) struct Restarts {
     client: Client,
     secret: ObjectKey,
-    pub(super) copies: Vec<ObjectKey>,
     pub(super) options: Options,
     /// The settings of each rollout. The namespace and the Secret are filled in for each one.
     request: Request,
@@ -36,8 +35,6 @@ pub(super) struct Restarts {
     /// The host of a server that has yet to accept the value. Only the workloads behind it are restarted.
     awaited_server: Option<String>,
     trouble: Trouble,
-    /// The workload that has failed in the last run.
-    pub(super) failed_workload: Option<String>,
 }
 
 /// The result of restarting the consumers of one Secret.
@@ -45,17 +42,15 @@ pub(super) struct Restarts {
 struct Attempt {
     rollout: Rollout,
     outlook: Outlook,
-    /// `KIND/NAME` of the workload that `rollout` is about.
-    workload: Option<String>,
 }
 
 impl Attempt {
     fn new(rollout: Rollout, outlook: Outlook) -> Self {
-        Self { rollout, outlook, workload: None }
+        Self { rollout, outlook }
     }
 
     fn has_failed(&self) -> bool {
-        matches!(self.rollout, Rollout::Failed(_))
+        matches!(self.rollout, Rollout::Failed { .. })
     }
 }
 
@@ -79,7 +74,6 @@ impl Restarts {
         Self {
             client,
             secret: inquiry.secret.clone(),
-            copies: Vec::new(),
             options,
             request,
             tolerance: if inquiry.is_urgent { URGENT_TOLERANCE } else { 0 },
@@ -87,12 +81,15 @@ impl Restarts {
             is_paced: inquiry.is_paced(),
             awaited_server: inquiry.awaited_server.clone(),
             trouble: Trouble::default(),
-            failed_workload: None,
         }
     }
 
-    /// Restarts the consumers of the Secret and then those of each copy, and returns the worst result.
-    pub(super) async fn run(&mut self, progress: &mut (dyn FnMut(&str) + Send)) -> Rollout {
+    /// Restarts the consumers of the Secret and then those of its `copies`, and returns the worst result.
+    pub(super) async fn run(
+        &mut self,
+        copies: &[ObjectKey],
+        progress: &mut (dyn FnMut(&str) + Send),
+    ) -> Rollout {
         let mut worst = self.attempt(self.secret.clone(), progress).await;
         // The Secret's own workloads try the value first. One that needs a person would keep the copies waiting.
         let has_rolled = matches!(
@@ -100,7 +97,7 @@ impl Restarts {
             (Rollout::Complete, _) | (Rollout::Incomplete(_), Outlook::NeedsPerson)
         );
 
-        for copy in self.copies.clone() {
+        for copy in copies {
             let has_failed = worst.has_failed();
             if self.is_paced && (has_failed || !has_rolled) {
                 break;
@@ -109,7 +106,10 @@ impl Restarts {
             let attempt = self.attempt(copy.clone(), &mut |line: &str| progress(&locate(line))).await;
             match &attempt.rollout {
                 _ if has_failed => {}
-                Rollout::Failed(why) => worst = Attempt { rollout: Rollout::Failed(locate(why)), ..attempt },
+                Rollout::Failed { why, workload } => {
+                    let rollout = Rollout::Failed { why: locate(why), workload: workload.clone() };
+                    worst = Attempt { rollout, ..attempt };
+                }
                 Rollout::Incomplete(why) if worst.outlook <= attempt.outlook => {
                     worst = Attempt { rollout: Rollout::Incomplete(locate(why)), ..attempt };
                 }
@@ -117,8 +117,7 @@ impl Restarts {
             }
         }
 
-        let Attempt { rollout, outlook, workload } = worst;
-        self.failed_workload = workload.filter(|_| matches!(rollout, Rollout::Failed(_)));
+        let Attempt { rollout, outlook } = worst;
         match (rollout, self.trouble.is_stuck(outlook, self.options.clock.monotonic())) {
             (Rollout::Incomplete(why), true) => Rollout::Stuck(why),
             (rollout, _) => rollout,
@@ -196,11 +195,11 @@ impl Restarts {
                     return Attempt { outlook, ..failure.unwrap_or(attempt) };
                 }
                 // No further workload can be excluded. Reporting a failure would end the restarts for good.
-                Rollout::Failed(why) if is_tolerated && reports.culprits.is_empty() => {
+                Rollout::Failed { why, .. } if is_tolerated && reports.culprits.is_empty() => {
                     return Attempt::new(Rollout::Incomplete(why.clone()), attempt.outlook);
                 }
                 _ if !is_tolerated || reports.culprits.is_empty() => return attempt,
-                Rollout::Failed(_) => failure = failure.or(Some(attempt)),
+                Rollout::Failed { .. } => failure = failure.or(Some(attempt)),
                 _ => {}
             }
             request.excluded.append(&mut reports.culprits);
@@ -210,21 +209,25 @@ impl Restarts {
 
 /// Reduces `reports` to the first of their worst obstacles, or to a complete rollout if there is none.
 fn evaluate(reports: &Reports) -> Attempt {
-    let obstacle = |why: &str, outlook| {
-        let rollout = if reports.has_failed { Rollout::Failed } else { Rollout::Incomplete };
-        Attempt::new(rollout(printable(why)), outlook)
+    let about = |workload: Option<&str>, why: &str, outlook| {
+        let why = printable(why);
+        let rollout = match reports.has_failed {
+            true => Rollout::Failed { why, workload: workload.map(printable) },
+            false => Rollout::Incomplete(why),
+        };
+        Attempt::new(rollout, outlook)
     };
     let step = |action, outlook| {
         let mut steps = reports.items.iter().flat_map(|report| &report.workloads);
         let Step { name, message, .. } = steps.find(|step| step.action == action)?;
-        Some(Attempt { workload: Some(printable(name)), ..obstacle(&format!("{name}: {message}"), outlook) })
+        Some(about(Some(name), &format!("{name}: {message}"), outlook))
     };
     let problem = reports.items.iter().flat_map(|report| &report.problems).next();
 
     step(Action::Failed, Outlook::Open)
-        .or_else(|| Some(obstacle(problem?, Outlook::Open)))
+        .or_else(|| Some(about(None, problem?, Outlook::Open)))
         .or_else(|| step(Action::Manual, Outlook::NeedsPerson))
-        .or_else(|| Some(obstacle(reports.hindrance.as_ref()?, Outlook::Open)))
+        .or_else(|| Some(about(None, reports.hindrance.as_ref()?, Outlook::Open)))
         .or_else(|| step(Action::Blocked, Outlook::Passing))
         .unwrap_or_else(|| Attempt::new(Rollout::Complete, Outlook::Passing))
 }

@@ -1,19 +1,17 @@
 //! The repeated search for the holders of the earlier values of one Secret.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coffer_inventory::verdict::Verdict;
-use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
+use coffer_model::{HolderName, ObjectRef};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::terminal::printable;
 use coffer_types::time::{SignedDuration, Timestamp};
 
 use super::trouble::Trouble;
-use super::{HolderSearch, findings, hidden, names, searching};
-use super::{Inquiry, Sighting, StaleCopy};
+use super::{Held, Holder, HolderSearch, Inquiry, Sighting, StaleCopy, findings, names, searching};
 use crate::evaluate::facts::Trace;
 use crate::output::finding::{Finding, Part, Severity};
 use crate::output::standing::Outlook;
@@ -38,7 +36,6 @@ pub(super) struct Search {
     /// Further copies of the Secret whose pods have to be checked: a renamed target, and those that an earlier operator
     /// process has found.
     known: Vec<ObjectRef>,
-    pub(super) stale_reads: Option<Vec<RangeInclusive<i64>>>,
     /// The stale copies that the last successful trace has found.
     pub(super) stale_copies: Vec<StaleCopy>,
     pub(super) trouble: Trouble,
@@ -61,7 +58,7 @@ impl Search {
             options.acknowledged.retain(Acknowledgement::is_of_list);
         }
 
-        let known = inquiry.known.iter().filter_map(|it| names::decode(it, &inquiry.secret.namespace));
+        let known = inquiry.known.iter().filter_map(|it| names::locate(it, &inquiry.secret.namespace));
         if let Some(isolation) = &mut options.isolation {
             isolation.hand_made = inquiry.hand_made;
             let secrets = known.clone().filter(|it| it.kind == SECRETS.kind);
@@ -73,7 +70,6 @@ impl Search {
             secret: inquiry.secret,
             since: inquiry.since,
             options,
-            stale_reads: None,
             stale_copies: Vec::new(),
             trouble: Trouble::default(),
         }
@@ -81,12 +77,14 @@ impl Search {
 
     /// Traces the Secret once, and reports who may still hold its earlier values.
     pub(super) async fn run(&mut self) -> Sighting {
-        self.stale_reads = None;
         let trace = match self.holders.passes.trace(self.secret.clone(), self.options.clone()).await {
             Ok(trace) => trace,
             Err(error) => {
-                let obstacle = format!("the holders are unknown: {}", error.message);
-                return self.held(obstacle, Outlook::Open, &Trace::default());
+                return Sighting::Held(self.held(
+                    Holder::Unknown(error.message),
+                    Outlook::Open,
+                    &Trace::default(),
+                ));
             }
         };
         // The trace evaluates the copies that it lists, and knows their acknowledgements.
@@ -98,61 +96,59 @@ impl Search {
         // it.
         let start = trace.rotations.iter().filter_map(Rotation::started).min().unwrap_or(self.since);
         let may_render = trace.is_rendered && self.holders.clock.now().duration_since(start) < RENDERING;
-        if let Some((obstacle, outlook)) = findings::obstacle(&trace, may_render) {
-            let reads = findings::stale_reads(&trace);
-            if reads.is_some() && self.unlisted_copy(&hidden).await.is_none() {
-                self.stale_reads = reads;
+        if let Some((holder, outlook)) = findings::obstacle(&trace, may_render) {
+            let mut reads = findings::stale_reads(&trace);
+            if reads.is_some() && self.unlisted_copy(&hidden).await.is_some() {
+                reads = None;
             }
-            return self.held(obstacle, outlook, &trace);
+            return Sighting::Held(Held { reads, ..self.held(holder, outlook, &trace) });
         }
-        if let Some(obstacle) = self.unlisted_copy(&hidden).await {
-            return self.held(obstacle, Outlook::Open, &Trace::default());
+        if let Some(holder) = self.unlisted_copy(&hidden).await {
+            return Sighting::Held(self.held(holder, Outlook::Open, &Trace::default()));
         }
 
         self.trouble = Trouble::default();
         if trace.is_untried { Sighting::Untried } else { Sighting::Nobody { is_in_use: trace.is_in_use } }
     }
 
-    /// Builds the result of a search that has found a reason not to revoke yet, which `obstacle` describes. It names
-    /// the known copies, and whatever is not current in `trace`.
-    fn held(&mut self, obstacle: String, outlook: Outlook, trace: &Trace) -> Sighting {
+    /// The result of a search that has found the holder `first`. It also names the known copies, and whatever is not
+    /// current in `trace`.
+    fn held(&mut self, first: Holder, outlook: Outlook, trace: &Trace) -> Held {
         let is_behind = |verdict| verdict != Verdict::Current;
         let copies = names::copies(trace, is_behind).chain(&self.known);
-        let copies = BTreeSet::from_iter(copies.map(|it| names::name(it, &self.secret.namespace)));
+        let copies = BTreeSet::from_iter(copies.map(|it| HolderName::new(it, &self.secret.namespace)));
         let others = names::holders(trace, is_behind).into_iter().filter(|it| !copies.contains(it));
 
         // The copies come first: the record keeps only the first names, and no later search would find a deleted
         // copy again.
         let names = copies.iter().cloned().chain(others).collect();
-        match self.trouble.is_stuck(outlook, self.holders.clock.monotonic()) {
-            true => Sighting::Stuck { obstacle, names },
-            false => Sighting::Holders { obstacle, names },
-        }
+        let needs_person = self.trouble.is_stuck(outlook, self.holders.clock.monotonic());
+        Held { first, names, needs_person, reads: None }
     }
 
-    /// Describes a copy that holds the rotation although the trace does not list it: a former one, or a `hidden` one.
-    async fn unlisted_copy(&mut self, hidden: &HiddenCopies) -> Option<String> {
-        if let Some(obstacle) = self.former_copy().await {
-            return Some(obstacle);
+    /// Finds a copy that holds the rotation although the trace does not list it: a former one, or a `hidden` one.
+    async fn unlisted_copy(&mut self, hidden: &HiddenCopies) -> Option<Holder> {
+        if let Some(holder) = self.former_copy().await {
+            return Some(holder);
         }
         if hidden.values().any(|it| *it == CopiedValue::Old) {
-            return Some(hidden::obstacle(&self.secret, CopiedValue::Old));
+            return Some(Holder::HiddenCopy(self.secret.clone()));
         }
         for copy in hidden.keys() {
             if self.stale_pod(copy).await.is_some() {
-                return Some(hidden::obstacle(&self.secret, CopiedValue::Current));
+                return Some(Holder::OfHiddenCopy(self.secret.clone()));
             }
             self.holders.hidden.forget(&self.secret, copy);
         }
         None
     }
 
-    /// Describes a `known` copy with a pod that may still have its earlier values, and forgets those without one.
-    async fn former_copy(&mut self) -> Option<String> {
+    /// Finds a `known` copy with a pod that may still have its earlier values, and forgets those without one.
+    async fn former_copy(&mut self) -> Option<Holder> {
         while let Some(copy) = self.known.last() {
-            if let Some(obstacle) = self.stale_pod(copy).await {
-                let name = names::name(copy, &self.secret.namespace);
-                return Some(printable(&format!("{name} had an earlier value: {obstacle}")));
+            if let Some(finding) = self.stale_pod(copy).await {
+                let copy = HolderName::new(copy, &self.secret.namespace);
+                return Some(Holder::OfFormerCopy { copy, finding: printable(&finding) });
             }
             self.known.pop();
         }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::HolderName;
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation, Stage, WHEN_UNUSED};
 use coffer_model::eso::generator::{OWN_GROUP, VERSION};
 use coffer_resolver::{EXTERNAL_SECRETS, SECRET_STORES};
@@ -150,7 +151,7 @@ impl Story<'_> {
         let is_new = || std::fs::read_to_string(file).is_ok_and(|content| content != old);
         let held =
             self.rotation("the operator to find the holder", |it| !it.holders.is_empty() && is_new()).await?;
-        let holders = held.holders.join(", ");
+        let holders = HolderName::list(&held.holders);
         self.narrator
             .line(&format!("the file is updated; the rotation waits for the old variable of {holders}"))
     }

@@ -35,7 +35,7 @@ pub(super) fn rotations(
         search.searched_namespaces.clone_from(&flags.rotation_namespaces);
     }
 
-    let mut rotations = Rotations::new(Arc::new(search));
+    let mut rotations = Rotations::new(search);
     rotations.namespaces.clone_from(&flags.rotation_namespaces);
     rotations.namespace_selector.clone_from(&flags.rotation_namespace_selector);
     rotations.settling_time = flags.rotation_settling_time;
@@ -45,7 +45,7 @@ pub(super) fn rotations(
 /// Builds the demo's settings of rotations. Its node reports what it has delivered, so a short pause between the two
 /// searches for holders is enough.
 pub(crate) fn of_demo(client: Client, clock: Arc<dyn Clock>) -> Rotations {
-    let mut rotations = Rotations::new(Arc::new(HolderSearch::new(client, clock)));
+    let mut rotations = Rotations::new(HolderSearch::new(client, clock));
     rotations.settling_time = Duration::from_secs(1);
     rotations
 }

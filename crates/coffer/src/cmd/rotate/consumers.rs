@@ -5,12 +5,12 @@ use std::sync::Arc;
 use coffer_model::annotations::login::REJECTED;
 use coffer_model::annotations::rotation::ConsumerWarning;
 use coffer_model::secret::Secret;
-use coffer_operator::holders::cut_over_of_generated;
+use coffer_operator::holders::{cut_over_of_generated, cut_over_of_server};
 use coffer_operator::presence;
 use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::clock::SystemClock;
-use coffer_trace::holders::{HolderSearch, Obstacle};
+use coffer_trace::holders::HolderSearch;
 use coffer_types::terminal::printable;
 use serde::Serialize;
 
@@ -97,11 +97,11 @@ impl Consumers {
             .next(self.lines().join("\n  ")))
     }
 
-    /// Fails if the operator would not change the password of `target` in place now, because a holder would keep it.
+    /// Fails if the operator would not replace the only password of `target` now, because a holder would keep it.
     pub(super) async fn require_cut_over(&self, subject: &Subject, target: &Secret) -> Result<(), Failure> {
         let object = &subject.object;
-        let Some(cut_over) = self.in_place.and_then(|index| cut_over_of_generated(object, index, target))
-        else {
+        let in_place = self.in_place.and_then(|index| cut_over_of_generated(object, index, target));
+        let Some(cut_over) = in_place.or_else(|| cut_over_of_server(object, target, target)) else {
             return Ok(());
         };
 
@@ -110,12 +110,12 @@ impl Consumers {
             search.trusted_namespaces = std::iter::empty().collect();
         }
         match search.obstacle(&cut_over).await {
-            Some(Obstacle::Holder(why)) => Err(Failure::problem(
+            Some(holder) if holder.prevents_cut_over() => Err(Failure::problem(
                 "the rotation would wait, because a new password ends the present one at once",
             )
-            .next(why)),
+            .next(holder.to_string())),
             // The plan names what cannot be searched.
-            Some(Obstacle::Doubt(_)) | None => Ok(()),
+            _ => Ok(()),
         }
     }
 

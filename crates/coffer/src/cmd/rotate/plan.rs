@@ -123,7 +123,7 @@ impl Plan {
 
         let unchecked = names::holders(&trace, |_| false);
         let behind = names::holders(&trace, |verdict| verdict != Verdict::Current);
-        self.coverage.add_stale_holders(behind.into_iter().filter(|it| !unchecked.contains(it)));
+        self.coverage.add_stale_holders(behind.difference(&unchecked).map(ToString::to_string));
 
         // A list that this user may not read says nothing about what the operator can search.
         let unsearched = failed_lists(&trace).filter(|(it, _)| it.subject != Waived::ForbiddenLists);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use coffer_model::annotations::rotation;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ObjectKey;
-use coffer_trace::holders::{Inquiry, StaleCopy};
+use coffer_trace::holders::{Inquiry, Inspection, StaleCopy};
 
 use crate::api::refresh;
 use crate::context::shared::Shared;
@@ -77,7 +77,7 @@ impl CopyRefresher {
     /// restarts when the earlier credential has ended or is about to.
     pub(crate) async fn catch_up(mut self, inquiry: &Inquiry) {
         let Some(rotations) = &self.shared.settings.rotations else { return };
-        let mut inspection = rotations.holders.inspect(inquiry.clone());
+        let mut inspection = Inspection::new(&rotations.holders, inquiry.clone());
         let begun = self.shared.clock.monotonic();
         loop {
             inspection.search().await;
@@ -85,8 +85,9 @@ impl CopyRefresher {
             if copies.is_empty() {
                 return;
             }
-            self.refresh(&copies).await;
-            inspection.restart_copies(self.restartable(&copies)).await;
+            self.refresh(copies).await;
+            let restartable = self.restartable(copies);
+            inspection.restart_copies(restartable).await;
 
             let clock = &self.shared.clock;
             clock.sleep(PAUSE.max(clock.monotonic().saturating_sub(begun) / 10)).await;

@@ -48,7 +48,7 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
     let holders = rotations.holders.clone();
     let api = shared.api.clone();
     let find_and_note_copies = async move {
-        let copies = holders.copies(&target).await?;
+        let copies = Vec::from_iter(holders.copies(&target).await?.into_iter().map(String::from));
         for key in states.iter().filter(|_| !copies.is_empty()) {
             ledger::write(&api, key, &[Edit::Copies(copies.clone())]).await?;
         }

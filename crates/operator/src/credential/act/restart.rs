@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::events::{Recorder, Severity};
-use coffer_trace::holders::{Inquiry, Inspection, Rollout, Sighting};
+use coffer_trace::holders::{Held, Inquiry, Inspection, Rollout, Sighting};
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
@@ -36,7 +36,7 @@ pub(crate) struct RestartTask {
 
 /// What a [`RestartTask`] works with.
 pub(crate) struct Restarter {
-    pub(crate) inspection: Box<dyn Inspection>,
+    pub(crate) inspection: Inspection,
     /// Updates the copies of the Secret. `None` if the value has replaced no earlier one.
     pub(crate) copy_refresher: Option<CopyRefresher>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -160,16 +160,11 @@ impl Restarter {
             let mut pause = (end.saturating_sub(begun) / 10).clamp(MIN_PAUSE, MAX_PAUSE).max(search_time);
 
             // Report the rotation as stuck once its holders have needed a person for a whole settling time.
-            let needs_person = match sighting {
-                Sighting::Holders { .. } => matches!(rollout, Rollout::Stuck(_)),
-                _ => matches!(sighting, Sighting::Stuck { .. }),
-            };
+            let held = if let Sighting::Held(held) = &sighting { Some(held) } else { None };
+            let needs_person = held.is_some_and(|it| it.needs_person || matches!(rollout, Rollout::Stuck(_)));
             report.is_stuck = stuck_watch.note_search(needs_person, end, self.settling_time);
-            let stuck_holders = self
-                .inspection
-                .stale_reads()
-                .filter(|_| needs_person)
-                .map(|reads| StuckHolders { at: end, reads });
+            let reads = held.filter(|_| needs_person).and_then(|it| it.reads.clone());
+            let stuck_holders = reads.map(|reads| StuckHolders { at: end, reads });
             report.stuck_holders = stuck_watch.note_holders(stuck_holders, start, self.settling_time);
 
             // Show why the restarts cannot go on in place of the search's obstacle, unless they only wait and the
@@ -194,9 +189,9 @@ impl Restarter {
                 }
 
                 // Somebody may hold an old value: report who, and restart the stale workloads.
-                Sighting::Holders { obstacle, mut names } | Sighting::Stuck { obstacle, mut names } => {
+                Sighting::Held(Held { first, mut names, .. }) => {
                     names.truncate(MAX_HOLDERS);
-                    report.note_holders(names, restart_obstacle.unwrap_or(&obstacle));
+                    report.note_holders(names, restart_obstacle.unwrap_or(&first.to_string()));
                     publish(&report);
 
                     // A failed workload halts the restarts, and `restart` decides when they resume. An urgent restart
@@ -228,10 +223,8 @@ impl Restarter {
         publish: &(dyn Fn(&Report) + Sync),
     ) -> Rollout {
         // Also restart the consumers of the copies that already have the new value, where that is allowed.
-        let copies = self.inspection.stale_copies();
-        if let Some(copy_refresher) = &self.copy_refresher {
-            self.inspection.include_copies(copy_refresher.restartable(&copies));
-        }
+        let copies = self.inspection.stale_copies().to_vec();
+        let restartable = self.copy_refresher.as_ref().map(|it| it.restartable(&copies)).unwrap_or_default();
 
         // Restart, and publish each step. A step shows that the restarts have resumed after any earlier failure.
         let mut progress = |line: &str| {
@@ -240,13 +233,13 @@ impl Restarter {
             report.has_resumed |= report.halt.take().is_some();
             publish(report);
         };
-        let rollout = self.inspection.restart(&mut progress).await;
+        let rollout = self.inspection.restart(&restartable, &mut progress).await;
 
         // Report how the restarts have ended. A rotation that needs a person (`is_stuck`) keeps its message.
         report.has_rolled = rollout == Rollout::Complete;
-        if let Rollout::Failed(why) = &rollout {
+        if let Rollout::Failed { why, workload } = &rollout {
             report.halt = Some(shortened(why));
-            report.failed_workload = Some(self.inspection.failed_workload().unwrap_or_default());
+            report.failed_workload = Some(workload.clone().unwrap_or_default());
         }
         if let Some(why) = hindrance(&rollout).filter(|_| !report.is_stuck) {
             report.obstacle = shortened(why);
@@ -260,7 +253,7 @@ impl Restarter {
             _ if !old_credential_works => true,
             Rollout::Complete => true,
             Rollout::Stuck(_) => report.halt.is_none(),
-            Rollout::Incomplete(_) | Rollout::Failed(_) => false,
+            Rollout::Incomplete(_) | Rollout::Failed { .. } => false,
         };
         if let Some(copy_refresher) = self.copy_refresher.as_mut().filter(|_| may_spread) {
             let has_requested_refresh = copy_refresher.refresh(&copies).await;
@@ -277,6 +270,6 @@ impl Restarter {
 fn hindrance(rollout: &Rollout) -> Option<&str> {
     match rollout {
         Rollout::Complete => None,
-        Rollout::Incomplete(why) | Rollout::Stuck(why) | Rollout::Failed(why) => Some(why),
+        Rollout::Incomplete(why) | Rollout::Stuck(why) | Rollout::Failed { why, .. } => Some(why),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coffer_model::annotations::rotation::{self, PAUSED, RETIRE, REVOKE, Rotation};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::queue::{Urgency, WorkQueue};
-use coffer_trace::holders::Inquiry;
+use coffer_trace::holders::{Inquiry, Inspection};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -110,9 +110,10 @@ impl Searches {
         let replaces_values = !record.previous().is_empty() || !inquiry.issued.is_empty();
         let restarter = Restarter {
             copy_refresher: replaces_values.then(|| CopyRefresher::new(shared.clone())),
-            inspection: rotations
-                .holders
-                .inspect(Inquiry { known: record.holders.clone(), ..inquiry.clone() }),
+            inspection: Inspection::new(
+                &rotations.holders,
+                Inquiry { known: record.holders.clone(), ..inquiry.clone() },
+            ),
             clock: shared.clock.clone(),
             settling_time: rotations.settling_time,
             halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty() && !inquiry.is_urgent),

@@ -15,7 +15,7 @@ use coffer_model::annotations::sessions::Client;
 use coffer_providers::contract::ProviderError;
 use coffer_resolver::login_keys::Consumer;
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_trace::holders::Holders;
+use coffer_trace::holders::HolderSearch;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
@@ -58,7 +58,7 @@ pub(crate) struct Assignment {
 pub(crate) struct Watcher {
     /// The rotated Secret.
     pub(crate) secret: ObjectKey,
-    pub(crate) holders: Arc<dyn Holders>,
+    pub(crate) holders: HolderSearch,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) settling_time: Duration,
 }

@@ -1,17 +1,17 @@
 //! A GeneratorState: the durable record of one credential that has to be revoked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use coffer_model::annotations::credentials::{self, FailedRevocation, Leftover, Term};
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{GROUP, OWN_GROUP, StateSpec, VERSION, group_of};
-use coffer_model::{Object, ObjectRef, eso, hash};
+use coffer_model::{HolderName, Object, ObjectRef, eso, hash};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::Kept;
 use coffer_trace::holders::names;
-use coffer_trace::holders::nearby::Possession;
+use coffer_trace::holders::nearby::{Copies, Possession};
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -195,16 +195,13 @@ pub(crate) struct Replacement {
     pub(crate) runs_out: bool,
 }
 
-/// The objects other than its destinations that have a credential or have had it.
-pub(crate) type Copies = BTreeMap<ObjectRef, Possession>;
-
 /// The items of the annotation [`COPIES`] in a GeneratorState of `namespace`.
 pub(crate) fn encode_copies(copies: &Copies, namespace: &str) -> Vec<String> {
     /// With long names, this many fill a third of the space for annotations.
     const MAX_RECORDED: usize = 250;
     let item = |(copy, possession): (&ObjectRef, &Possession)| match possession {
-        Possession::Has => names::name(copy, namespace),
-        Possession::LostBy(time) => format!("{}={time}", names::name(copy, namespace)),
+        Possession::Has => HolderName::new(copy, namespace).into(),
+        Possession::LostBy(time) => format!("{}={time}", HolderName::new(copy, namespace)),
     };
     copies.iter().filter(|(it, _)| names::input(it).is_some()).take(MAX_RECORDED).map(item).collect()
 }
@@ -214,7 +211,7 @@ pub(crate) fn encode_copies(copies: &Copies, namespace: &str) -> Vec<String> {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Progress {
     /// The holders that the last search has named. The pods of a copy keep the value when the copy is deleted.
-    pub(crate) holders: Vec<String>,
+    pub(crate) holders: Vec<HolderName>,
     /// Since when the terminating namespace has been waiting although no pod has the credential.
     pub(crate) namespace_waits_since: Option<i64>,
     /// When the first attempt to revoke the credential began.
@@ -415,7 +412,8 @@ impl Record {
     pub(crate) fn copies(&self, namespace: &str) -> Copies {
         let decode = |item: &String| {
             let (name, time) = item.split_once('=').unwrap_or((item, ""));
-            Some((names::decode(name, namespace)?, time.parse().map_or(Possession::Has, Possession::LostBy)))
+            let copy = names::locate(&name.to_owned().into(), namespace)?;
+            Some((copy, time.parse().map_or(Possession::Has, Possession::LostBy)))
         };
         self.copy_names.iter().filter_map(decode).collect()
     }

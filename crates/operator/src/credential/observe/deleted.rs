@@ -5,19 +5,18 @@
 
 use std::collections::BTreeSet;
 
-use coffer_inventory::input::InputKind;
+use coffer_model::HolderName;
 use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::Relation;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_runtime::api::{ApiError, SECRETS};
-use coffer_trace::holders::{Inquiry, Sighting};
+use coffer_trace::holders::{Held, Inquiry, Inspection, Sighting, Unlisted};
 
 use super::pushed::PushedCopies;
 use super::readers::{self, Lag, Readers};
 use super::search::Search;
-use crate::context::processes::Listed;
 use crate::credential::holders::MAX_HOLDERS;
 use crate::credential::ledger;
 use crate::credential::ledger::record::Destination;
@@ -33,7 +32,7 @@ use crate::push_record::object::PUSH_SECRETS;
 pub(crate) async fn holders(
     stored: &StoredState<'_>,
     saved: Option<&Saved>,
-    known: &mut Vec<String>,
+    known: &mut Vec<HolderName>,
 ) -> Result<Seen, ApiError> {
     // A state without a destination has no owner, so a person has deleted it.
     let Some(destination) = &stored.destination else { return Ok(Seen::default()) };
@@ -83,10 +82,7 @@ pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
     let secret = stored.sibling_key(name);
     match &stored.shared.settings.rotations {
         Some(rotations) if stored.record.reach.is_cluster() => rotations.holders.is_consumed(&secret).await,
-        _ => {
-            let running = stored.shared.running(&secret.namespace, None, Listed::Pods).await.ok()?;
-            Some(!running.reads(InputKind::Secret, &secret).is_empty())
-        }
+        _ => stored.shared.nearby.was_read(&secret, i64::MIN..=i64::MAX).await.ok(),
     }
 }
 
@@ -123,7 +119,7 @@ async fn of_destination(
                 None if stored.record.reach.is_pods() => {}
                 None => match has_pods(stored).await {
                     Some(true) => return Ok(Some(Hold::Pod(name.clone()))),
-                    None => return Ok(Some(Hold::UnknownPods)),
+                    None => return Ok(Some(Hold::Nearby(Unlisted::PROCESSES.into()))),
                     Some(false) => {}
                 },
             }
@@ -224,7 +220,7 @@ async fn search(
     stored: &StoredState<'_>,
     name: &str,
     saved: Option<&Saved>,
-    known: &mut Vec<String>,
+    known: &mut Vec<HolderName>,
 ) -> Option<Hold> {
     let Some(saved) = saved else {
         return (stored.record.needs_search && !stored.record.is_saved_first).then_some(Hold::LostValues);
@@ -235,7 +231,7 @@ async fn search(
 
     let deleted = stored.object.metadata.deletion_timestamp.as_ref();
     let mut earlier = BTreeSet::from_iter(known.iter().cloned());
-    earlier.extend(stored.record.copy_names.iter().cloned());
+    earlier.extend(stored.record.copy_names.iter().cloned().map(HolderName::from));
     let inquiry = Inquiry {
         secret: stored.sibling_key(name),
         since: deleted.map_or(stored.shared.clock.now(), |time| time.0),
@@ -249,12 +245,12 @@ async fn search(
         ignored: Vec::new(),
         is_deleted: stored.shared.caches.secrets.get(&stored.sibling_key(name)).is_none_or(|it| it.managed),
     };
-    match rotations.holders.inspect(inquiry).search().await {
+    match Inspection::new(&rotations.holders, inquiry).search().await {
         Sighting::Nobody { .. } | Sighting::Untried => None,
-        Sighting::Holders { obstacle, mut names } | Sighting::Stuck { obstacle, mut names } => {
+        Sighting::Held(Held { first, mut names, .. }) => {
             names.truncate(MAX_HOLDERS);
             *known = names;
-            Some(Hold::Found(obstacle))
+            Some(Hold::Found(first))
         }
     }
 }

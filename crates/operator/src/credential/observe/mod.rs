@@ -1,6 +1,5 @@
 //! Gathers the facts for the plan: what destinations have, who else holds a credential, and what its server says.
 
-pub(crate) mod copies;
 pub(crate) mod deleted;
 pub(crate) mod hand_made;
 pub(crate) mod identity;

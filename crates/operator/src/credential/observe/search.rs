@@ -1,20 +1,19 @@
-//! The search for the holders of a credential without a rotation, once no destination or reader has it any more: the
-//! processes that have read it from there, its copies, and their processes.
+//! Gives the search without a rotation what the operator has recorded about a credential.
 
-use coffer_inventory::consumers::reads::Read;
-use coffer_inventory::input::InputKind;
-use coffer_inventory::secret::Secret;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use async_trait::async_trait;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation;
-use coffer_runtime::api::{ObjectKey, SECRETS};
-use coffer_trace::holders::names;
-use coffer_trace::holders::nearby::{self, Possession, Unlisted};
+use coffer_model::secret::SecretMap;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_trace::holders::Unlisted;
+use coffer_trace::holders::nearby::{Records, Replaced};
 
-use super::copies::CopySearch;
 use super::readers::Readers;
-use crate::context::processes::Listed;
 use crate::context::view::View;
-use crate::credential::ledger::record::{Copies, Destination, Record, encode_copies};
+use crate::credential::ledger::record::{Destination, Record, encode_copies};
+use crate::credential::ledger::saved::Saved;
 use crate::credential::plan::{Hold, Seen};
 
 /// The search for the holders of one replaced credential.
@@ -27,138 +26,96 @@ pub(crate) struct Search<'a> {
     pub(crate) lost: Option<i64>,
 }
 
-/// A Secret or ConfigMap that has had the credential, with the Unix time by which it has lost that, if it is known.
-type Former = (ObjectRef, Option<i64>);
-
 impl Search<'_> {
     /// Finds a holder, and the copies to record.
     pub(crate) async fn run(&self, readers: &Readers) -> Seen {
         let Self { view, state, record, .. } = *self;
-        let held = |hold| Seen { holder: Some(hold), ..Seen::default() };
         if let Err(stale) = view.caches.require_current() {
-            return held(Hold::Stale(stale));
+            return Seen { holder: Some(Hold::Stale(stale)), ..Seen::default() };
         }
 
-        // The first search records the copies while they exist. Later ones wait until the known processes are gone.
-        let origins = self.origins(readers);
-        let known = || origins.iter().cloned().chain(former(&record.copies(&state.namespace))).collect();
-        if record.awaits_processes()
-            && let Some(hold) = self.process(known()).await
-        {
-            return held(hold);
-        }
+        let mut credential = self.credential();
+        let since = record.replacement.and_then(|it| it.readers_since);
+        let secrets = readers.secrets(record);
+        credential
+            .origins
+            .extend(secrets.map(|it| (ObjectRef::new(SECRETS.kind, &it.namespace, &it.name), since)));
 
-        let copies = match self.copies(&origins).await {
-            Ok(copies) => copies,
-            Err(unlisted) => {
-                return held(self.process(known()).await.unwrap_or(Hold::UnknownCopies(unlisted)));
-            }
-        };
-        let process = self.process(origins.iter().cloned().chain(former(&copies)).collect()).await;
-        let copy = copies.iter().find(|(_, it)| **it == Possession::Has).map(|(copy, _)| {
-            let is_at_home = copy.namespace.as_ref() == Some(&state.namespace);
-            Hold::Copy(if is_at_home { copy.to_string() } else { "a mirror in another namespace".to_owned() })
-        });
-        Seen {
-            holder: process.or(copy),
-            copies: Some(encode_copies(&copies, &state.namespace)),
-            ..Seen::default()
-        }
+        let (holder, copies) = view.nearby.search(&credential, self).await;
+        let copies = copies.map(|it| encode_copies(&it, &state.namespace));
+        Seen { holder: holder.map(Hold::Nearby), copies, ..Seen::default() }
     }
 
     /// The recorded copies with the mirrors of the destination, which may still have the credential.
     pub(crate) async fn mirrors(&self) -> Result<Vec<String>, Unlisted> {
-        let possession = self.record.replacement.map_or(Possession::Has, |it| Possession::LostBy(it.since));
-        let origins = Copies::from_iter(self.target().map(|it| (it, possession)));
-        let mut search = CopySearch::new(self.view, (self.state, self.record), &origins);
-        search.mirrors().await?;
-        Ok(encode_copies(&search.copies, &self.state.namespace))
+        let copies = self.view.nearby.mirrors(&self.credential(), self).await?;
+        Ok(encode_copies(&copies, &self.state.namespace))
     }
 
-    /// The destination, if pods can read it.
-    fn target(&self) -> Option<ObjectRef> {
-        let (kind, name) = match self.destination? {
-            Destination::Secret(name) => (SECRETS.kind, name),
-            Destination::Object { kind, name, .. } => (kind.as_str(), name),
-            Destination::Stores => return None,
+    /// The credential with its target as the only origin.
+    fn credential(&self) -> Replaced {
+        let Self { state, record, destination, lost, .. } = *self;
+        let target = match destination {
+            Some(Destination::Secret(name)) => Some(ObjectRef::new(SECRETS.kind, &state.namespace, name)),
+            Some(Destination::Object { kind, name, .. }) => {
+                Some(ObjectRef::new(kind, &state.namespace, name))
+            }
+            Some(Destination::Stores) | None => None,
         };
-        Some(ObjectRef::new(kind, &self.state.namespace, name)).filter(|it| names::input(it).is_some())
-    }
-
-    /// The target, and the Secrets of the readers.
-    fn origins(&self, readers: &Readers) -> Vec<Former> {
-        let replacement = self.record.replacement;
-        let target = self.target().map(|it| (it, replacement.map(|it| it.since)));
-        let read = readers.secrets(self.record).map(|key| {
-            (
-                ObjectRef::new(SECRETS.kind, &key.namespace, &key.name),
-                replacement.and_then(|it| it.readers_since),
-            )
-        });
-        target.into_iter().chain(read).collect()
-    }
-
-    async fn copies(&self, origins: &[Former]) -> Result<Copies, Unlisted> {
-        let unrecorded = self.lost.unwrap_or_else(|| self.view.clock.now().as_second());
-        let times = origins.iter().map(|(_, lost)| lost.unwrap_or(unrecorded));
-        let origins =
-            origins.iter().map(|(it, _)| it.clone()).zip(times.clone().map(Possession::LostBy)).collect();
-
-        let mut search = CopySearch::new(self.view, (self.state, self.record), &origins);
-        search.by_value(times.max().unwrap_or(unrecorded)).await?;
-        let reached = search.mirrors().await?;
-        Ok(search.finish(&reached))
-    }
-
-    /// A running process that has started while one of the `objects` had the credential.
-    async fn process(&self, objects: Vec<Former>) -> Option<Hold> {
-        let Self { view, state, record, .. } = *self;
-        for (object, lost) in objects {
-            let Some(input) = names::input(&object) else { continue };
-            let key = ObjectKey::new(object.namespace.unwrap_or_default(), object.name);
-            let Ok(running) = view.running(&key.namespace, lost, Listed::Workloads).await else {
-                return Some(Hold::UnknownPods);
-            };
-            if running.reads(input.kind, &key).is_empty() {
-                continue;
-            }
-
-            let present = Secret::get(view.api.client(), input.kind, &key).await.ok().flatten();
-            let present = present.as_ref();
-            let running = running.rereading_files(present.is_some_and(|it| rereads_files(view, it)));
-            // By its last write, an object has lost any value that it lacks now.
-            let times = record.issued_second()..=lost.or_else(|| present?.written()).unwrap_or(i64::MAX);
-            let holds = |read: &Read<'_>| {
-                read.may_have_read(times.clone())
-                    && !present.is_some_and(|it| nearby::has_only_present_values(read, it))
-            };
-            if let Some(Read { pod, .. }) = running.reads(input.kind, &key).into_iter().find(holds) {
-                return Some(Hold::Process(match (key.namespace == state.namespace, pod.is_process()) {
-                    (true, true) => format!("the command of Lease {}", pod.name),
-                    (true, false) => format!("pod {}", pod.name),
-                    (false, _) => "a pod in another namespace".to_owned(),
-                }));
-            }
+        Replaced {
+            state: state.clone(),
+            issued: record.issued_second(),
+            origins: Vec::from_iter(target.map(|it| (it, record.replacement.map(|it| it.since)))),
+            lost,
+            copies: record.copies(&state.namespace),
+            was_held: record.awaits_processes(),
+            is_deleted: record.deleting,
         }
-        None
     }
 }
 
-/// The copies that have lost the credential.
-fn former(copies: &Copies) -> Vec<Former> {
-    let lost = |(copy, possession): (&ObjectRef, &Possession)| match possession {
-        Possession::Has => None,
-        Possession::LostBy(time) => Some((copy.clone(), Some(*time))),
-    };
-    copies.iter().filter_map(lost).collect()
+#[async_trait]
+impl Records for Search<'_> {
+    async fn has_values(&self) -> Result<bool, ApiError> {
+        Ok(Saved::read(&self.view.api, self.state).await?.is_some_and(|(it, _)| !it.searchable().is_empty()))
+    }
+
+    async fn values(&self) -> Result<BTreeMap<String, SecretMap>, ApiError> {
+        Ok(distinct(&Saved::all(&self.view.api, &self.state.namespace).await?))
+    }
+
+    fn successors(&self) -> Vec<String> {
+        let Self { view, state, record, .. } = *self;
+        view.caches.generator_states.select(&state.namespace, |key, it| {
+            (it.destination == record.destination && record.issued < it.issued).then(|| key.name.clone())
+        })
+    }
+
+    fn mirror_sources(&self) -> BTreeMap<ObjectKey, ObjectKey> {
+        let secrets = &self.view.caches.secrets;
+        BTreeMap::from_iter(
+            secrets.select("", |key, it| Some((key.clone(), it.mirror_source.as_deref()?.clone()))),
+        )
+    }
+
+    fn rereads_files(&self, secret: &ObjectKey) -> bool {
+        let writers = self.view.caches.external_secrets.select(&secret.namespace, |_, it| {
+            it.targets_secret(secret).then(|| rotation::rereads_files(&it.annotations))
+        });
+        !writers.is_empty() && !writers.contains(&false)
+    }
 }
 
-/// Whether `object` or all its ExternalSecrets say that every program reads its mounted files again.
-fn rereads_files(view: &View, object: &Secret) -> bool {
-    let key = object.key();
-    let writers = view.caches.external_secrets.select(&key.namespace, |_, it| {
-        (object.kind == InputKind::Secret && it.targets_secret(&key))
-            .then(|| rotation::rereads_files(&it.annotations))
-    });
-    object.rereads_files() || !writers.is_empty() && !writers.contains(&false)
+/// The values that identify each credential. What a service returns with several, such as its account's key, does not.
+fn distinct(saved: &BTreeMap<String, Saved>) -> BTreeMap<String, SecretMap> {
+    let mut credentials =
+        BTreeMap::from_iter(saved.iter().map(|(state, it)| (state.clone(), it.searchable())));
+    let mut owners = HashMap::<&[u8], BTreeSet<&String>>::new();
+    for (state, value) in saved.iter().flat_map(|(state, it)| it.values.values().map(move |it| (state, it))) {
+        owners.entry(value.expose()).or_default().insert(state);
+    }
+    for values in credentials.values_mut() {
+        values.retain(|_, value| owners[value.expose()].len() == 1);
+    }
+    credentials
 }

@@ -3,6 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use coffer_model::HolderName;
+
 /// The most characters of a message that a companion or a GeneratorState stores.
 const MAX_MESSAGE: usize = 1000;
 
@@ -18,7 +20,7 @@ pub(crate) struct Report {
     /// What the rotation waits for, as a message.
     pub(crate) obstacle: String,
     /// The names of the holders. `None` until a search has named some or found nobody.
-    pub(crate) holders: Option<Vec<String>>,
+    pub(crate) holders: Option<Vec<HolderName>>,
     /// Why a restart has failed, which halts the rotation.
     pub(crate) halt: Option<String>,
     /// The workload whose restart has failed, or "" if that is unknown. `None` if this task has seen no failure,
@@ -53,7 +55,7 @@ impl Report {
     }
 
     /// Notes a search that has found holders. If it has no `names`, as after a failure, the earlier names stay.
-    pub(crate) fn note_holders(&mut self, names: Vec<String>, obstacle: &str) {
+    pub(crate) fn note_holders(&mut self, names: Vec<HolderName>, obstacle: &str) {
         self.proof = None;
         self.is_clear = false;
         self.clear_since = None;

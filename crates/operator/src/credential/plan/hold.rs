@@ -1,7 +1,7 @@
 //! The reasons for which a credential is kept.
 
 use coffer_runtime::api::ObjectKey;
-use coffer_trace::holders::nearby::Unlisted;
+use coffer_trace::holders::Holder;
 use coffer_types::time::{Timestamp, rfc3339};
 
 use super::expiry;
@@ -27,16 +27,14 @@ pub(crate) enum Hold {
     Target { kind: String, name: String },
     #[error("a pod of Secret {0} still holds the credential")]
     Pod(String),
-    /// A process that has started with the credential, such as "pod web".
-    #[error("{0} may have started with the credential, and still runs")]
-    Process(String),
-    #[error("the pods or the Leases of a namespace cannot be listed")]
-    UnknownPods,
-    /// An object that has the credential, such as "Secret/backup".
-    #[error("{0} has a copy of the credential")]
-    Copy(String),
+    /// The search without a rotation has found this.
     #[error(transparent)]
-    UnknownCopies(Unlisted),
+    Nearby(Holder),
+    #[error(
+        "a running process has the credential, and no refresh will replace it. Give the ExternalSecret a \
+         refreshInterval, or refresh it, and then restart its pods"
+    )]
+    Unreplaced,
     /// Its processes and copies are searched for before its next renewal.
     #[error("its holders have not been searched for yet")]
     Unsearched,
@@ -47,7 +45,7 @@ pub(crate) enum Hold {
     #[error("{who} may hold the credential until it is refreshed or deleted")]
     Reader { target: ObjectKey, who: String, outlives_namespace: bool },
     #[error("the search for holders has found this: {0}")]
-    Found(String),
+    Found(Holder),
     #[error("its values are lost, so its copies cannot be found")]
     LostValues,
     #[error("the operator does not rotate in this namespace, so it does not search for copies")]
@@ -60,10 +58,7 @@ impl Hold {
     /// Whether no destination or reader has the credential, and it is kept only for the processes and the copies that
     /// may have got it from there.
     pub(crate) fn is_of_processes(&self) -> bool {
-        matches!(
-            self,
-            Self::Process(_) | Self::UnknownPods | Self::Copy(_) | Self::UnknownCopies(_) | Self::Unsearched
-        )
+        matches!(self, Self::Nearby(_) | Self::Unreplaced | Self::Unsearched)
     }
 
     /// What a person should know about this hold on the GeneratorState `state`, if anything. A held lease is normal
@@ -74,29 +69,17 @@ impl Hold {
         };
         let end = expiry::near_end(term, record.issued?, now).filter(|_| self.is_of_processes())?;
         Some(format!(
-            "{self}, and its lease ends at {}. {}. If that is before the role's max_ttl, the lease ends with the \
-             login of its generator, whose policy needs update on auth/token/renew-accessor",
-            rfc3339(end),
-            self.remedy()
+            "{self}. Its lease ends at {}. If that is before the role's max_ttl, the lease ends with the login of its \
+             generator, whose policy needs update on auth/token/renew-accessor",
+            rfc3339(end)
         ))
-    }
-
-    fn remedy(&self) -> &'static str {
-        match self {
-            Self::UnknownPods | Self::UnknownCopies(_) => "Let the operator list them",
-            Self::Copy(_) => "Update or delete that copy",
-            _ => {
-                "Restart it, or have Coffer do that: turn rotations on for this namespace, and add the annotation coffer.dev/retire"
-            }
-        }
     }
 
     /// This hold [of processes](Self::is_of_processes) on the GeneratorState `state`, with what ends it.
     pub(crate) fn with_remedies(&self, state: &str) -> String {
-        let remedy = self.remedy();
         format!(
-            "{self}. {remedy}. To revoke the credential anyway, set spec.garbageCollectionDeadline of GeneratorState \
-             {state} to a past time"
+            "{self}. To revoke the credential anyway, set spec.garbageCollectionDeadline of GeneratorState {state} to \
+             a past time"
         )
     }
 
@@ -114,10 +97,8 @@ impl Hold {
             | Self::Successor
             | Self::Target { .. }
             | Self::Pod(_)
-            | Self::Process(_)
-            | Self::UnknownPods
-            | Self::Copy(_)
-            | Self::UnknownCopies(_)
+            | Self::Nearby(_)
+            | Self::Unreplaced
             | Self::Unsearched
             | Self::Pushed(_)
             | Self::Stale(_)

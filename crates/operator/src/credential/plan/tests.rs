@@ -22,7 +22,7 @@ fn name(action: &Action) -> &'static str {
 
 #[test]
 fn a_held_or_copied_credential_is_never_revoked() {
-    let found = || Some(Hold::Found("a copy".to_owned()));
+    let found = || Some(Hold::Found(coffer_trace::holders::Holder::MirrorElsewhere));
     for (is_copy, holder, wait, expected) in [
         (false, None, None, "revoke"),
         (false, None, Some(300), "revoke"),

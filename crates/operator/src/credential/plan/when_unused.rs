@@ -25,11 +25,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::HolderName;
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::login::{REJECTED, WAITING};
 use coffer_model::annotations::rotation::{
-    ConsumerWarning, Fate, Generation, HolderName, KEEP_FOR, RETIRE_AFTER, Rotation, Stage,
+    ConsumerWarning, Fate, Generation, KEEP_FOR, RETIRE_AFTER, Rotation, Stage,
 };
 use coffer_resolver::login_keys::Acknowledged;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -432,8 +433,7 @@ fn mark_stuck_rolling(record: &mut Rotation, obstacle: String) {
 ///
 /// Such a copy needs no person. The search starts again without the revoked values, and finds any other.
 fn note_revoked_copies(ledger: &Ledger, record: &mut Rotation, report: &Report) -> bool {
-    let copies =
-        Vec::from_iter(report.holders.iter().flatten().filter(|it| HolderName::parse(it).is_copy()).cloned());
+    let copies = Vec::from_iter(report.holders.iter().flatten().filter(|it| it.is_copy()).cloned());
     let is_stuck_on_copies = report.is_stuck && !copies.is_empty();
     let can_ignore_more = record.revoked_copies.is_empty() && !ledger.companion.revoked.is_empty();
     if !is_stuck_on_copies || !can_ignore_more {
@@ -684,7 +684,7 @@ pub(crate) fn needs_companion(ledger: &Ledger) -> bool {
 /// values.
 fn retarget(record: &mut Rotation, target: String) {
     let former = std::mem::replace(&mut record.target, target);
-    let holder = format!("Secret/{former}");
+    let holder = HolderName { namespace: None, kind: "Secret".to_owned(), name: former.clone() };
     if !former.is_empty() && former != record.target && !record.holders.contains(&holder) {
         record.holders.push(holder);
     }

@@ -89,7 +89,10 @@ pub(crate) fn held(stored: &StoredState<'_>, message: &str) {
             name: owner.name.clone(),
             ..object::reference(&GENERATOR_STATES, stored.key, &owner.uid)
         };
-        let message = format!("a replaced credential stays valid, because {message}");
+        let message = match stored.record.ends_by_expiry() {
+            true => format!("a lease is about to end, although {message}"),
+            false => format!("a replaced credential stays valid, because {message}"),
+        };
         stored.shared.recorder.record(&about, Severity::Warning, "RevocationWaits", &message);
     }
 }

@@ -153,6 +153,14 @@ impl Refresh<'_> {
                 existing.is_some_and(|it| Checked::of(&it.metadata) == Some(Checked::Pending));
             match Change::annotated(object, existing, (&wanted.secret, &wanted.own.keys)) {
                 Some(change) if change.is_after_delivery() => {
+                    // A password that the server has yet to accept has no holder, and neither has an edit by hand.
+                    let is_rotation = credential_status.reach.is_cluster()
+                        && controller.shared.rotations_in(&object.key.namespace).is_some();
+                    if let Some(existing) =
+                        existing.filter(|_| is_rotation && !is_pending && why != Why::Drifted)
+                    {
+                        controller.permit_delivery_to_server(object, existing, &wanted.secret).await?;
+                    }
                     is_pending = existing.is_some() || change.is_repair
                 }
                 Some(change) if inactive.is_empty() || change.new.is_err() => {

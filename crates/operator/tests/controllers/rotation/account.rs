@@ -170,7 +170,7 @@ async fn the_password_stays_while_a_holder_could_not_get_the_next() {
         assert_eq!(site.password(), earlier);
         assert!(site.condition().starts_with("Stalled"), "{}", site.condition());
         assert!(
-            site.message().contains(if is_copied { "a copy has it" } else { "cannot restart" }),
+            site.message().contains(if is_copied { "ConfigMap/copy has a copy" } else { "cannot restart" }),
             "{}",
             site.message()
         );
@@ -361,7 +361,7 @@ mod slow {
 #[tokio::test]
 async fn the_template_can_acknowledge_that_a_hand_made_password_has_no_hidden_copy() {
     let mut site = Site::with_account(0);
-    site.outside().is_isolated = true;
+    site.is_isolated = true;
     site.start().await;
     site.pass(300).await;
     assert_eq!(site.password(), HAND_MADE);

@@ -48,12 +48,13 @@ impl Site {
         let mut object =
             with(rotated(generated("Password", "p", "24h")), "target", json!({"template": {"data": data}}));
         object["metadata"]["annotations"][CHECK] =
-            "https://server.test/ after-delivery username-key=username password-key=token".into();
+            "https://server.ns.svc/ after-delivery username-key=username password-key=token".into();
 
         let mut site = Self::new(object, LONG, 0, None);
         let network = Arc::new(Server { services: site.services.clone(), keeps_passwords });
         let environment = Arc::new(StaticEnvironment::default());
         site.world.options.ambient = Some(Ambient { network, environment });
+        site.world.api.put("services", "ns", "server", json!({"spec": {"selector": {"app": "app-0"}}}));
         site.start().await;
         site.deploy(2);
         site.pass(60).await;
@@ -68,6 +69,27 @@ async fn an_emergency_is_incomplete_while_a_leaked_value_may_work() {
         let site = Site::with_server(other, keeps_passwords).await;
         let outcome = site.outcome(&mut site.send(&site.coverage(true), true)).await;
         assert_eq!(outcome, Outcome::Shortfall(Shortfall::Unrevocable(vec!["Password/p".to_owned()])));
+    }
+}
+
+#[tokio::test]
+async fn the_password_stays_while_a_holder_would_not_get_the_next() {
+    for (is_copied, expected) in
+        [(true, "ConfigMap/copy has a copy"), (false, "Deployment/app-1 cannot restart")]
+    {
+        let mut site = Site::with_server("", false).await;
+        let earlier = site.services.delivered();
+        site.outside().copy = earlier.clone().filter(|_| is_copied);
+        site.pause_workload(!is_copied);
+        site.rotate_and_pass(100).await;
+        assert_eq!(site.services.delivered(), earlier);
+        assert!(site.message().contains(expected), "{}", site.message());
+
+        site.outside().copy = None;
+        site.pause_workload(false);
+        site.pass(200).await;
+        assert_ne!(site.services.delivered(), earlier);
+        assert_eq!(site.condition(), "Ready Rotated");
     }
 }
 

@@ -180,7 +180,6 @@ async fn paused_is_neither_in_progress_nor_stuck() {
 #[tokio::test]
 async fn stuck_at_a_copy() {
     let site = Site::surveyed(leased("24h")).await;
-    site.outside().names_copy = true;
     site.outside().copy = Some(value(1));
     let views = ("Stalled CopyHasOldValue", "rotation stuck", true);
     site.check(site.send_rotation(true), (Outcome::Stuck, Problem), views).await;

@@ -82,7 +82,7 @@ async fn removing_the_annotation_in_a_halt_revokes_no_token() {
         site.rotate_and_pass(20).await;
 
         site.annotate(RETIRE, Json::Null);
-        site.pass(2000).await;
+        site.pass(1300).await;
         assert_eq!((site.live()[0], site.outside().holder(&value(1))), (1, Some("a pod")));
     }
 }
@@ -103,7 +103,7 @@ async fn removing_the_annotation_in_an_unfinished_rotation_revokes_no_token() {
         }
 
         site.annotate(RETIRE, Json::Null);
-        site.pass(2000).await;
+        site.pass(1300).await;
         assert_eq!(site.live()[..2], [1, 2]);
     }
 }
@@ -161,7 +161,7 @@ async fn without_a_halt_the_ordinary_rule_retires_a_token_after_the_annotation()
     site.pass(20).await;
 
     site.annotate(RETIRE, Json::Null);
-    site.pass(2000).await;
+    site.pass(1300).await;
     assert!(1 < site.live()[0], "{:?}", site.live());
     assert_eq!(site.world.secret(COMPANION), None);
 }

@@ -2,15 +2,16 @@
 
 use coffer_model::annotations::login::PASSWORD_ONLY_CONSUMERS;
 
+use super::cluster::DEPLOYMENTS;
 use super::*;
 use crate::world::generated;
 
-/// Builds the Deployment `web`, which reads these keys of the target into environment variables.
-pub(crate) fn deployment(keys: &[&str]) -> Json {
-    let variable =
-        |key: &&str| json!({"name": key, "valueFrom": {"secretKeyRef": {"name": NAME, "key": key}}});
+/// Writes the Deployment `web`, which has no pod and reads these keys of the target into optional variables.
+pub(crate) fn put_consumer(site: &Site, keys: &[&str]) {
+    let variable = |key: &&str| json!({"name": key, "valueFrom": {"secretKeyRef": {"name": NAME, "key": key, "optional": true}}});
     let container = json!({"name": "app", "env": keys.iter().map(variable).collect::<Json>()});
-    json!({"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"template": {"spec": {"containers": [container]}}}})
+    let spec = json!({"replicas": 0, "template": {"spec": {"containers": [container]}}});
+    site.world.api.put(DEPLOYMENTS, "ns", "web", json!({"spec": spec}));
 }
 
 /// Runs a site whose DatabaseLogin has this `spec`, and whose Deployment reads only the password. With
@@ -22,7 +23,8 @@ async fn with_fixed_name(spec: Json, has_secret: bool) -> Site {
         site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"password": encode("by hand")}}));
     }
     site.outside().kind = Some("DatabaseLogin");
-    site.outside().manifests = vec![deployment(&["password"])];
+    site.outside().has_login_check = true;
+    put_consumer(&site, &["password"]);
     site.start().await;
     site.pass(100).await;
     site
@@ -46,7 +48,7 @@ async fn a_fixed_name_holds_the_first_delivery_until_it_is_corrected_or_acknowle
         if is_acknowledged {
             site.annotate(PASSWORD_ONLY_CONSUMERS, "Deployment/web".into());
         } else {
-            site.outside().manifests = vec![deployment(&["username", "password"])];
+            put_consumer(&site, &["username", "password"]);
         }
         site.pass(430).await;
         assert_eq!((site.live(), &*site.ready()), (vec![1], READY));

@@ -32,6 +32,11 @@ async fn administered() -> Site {
 fn delete_namespace(site: &Site) {
     site.world.api.delete_object("namespaces", "", "ns");
     site.world.api.delete_namespace("ns");
+    site.services.show_again();
+}
+
+fn put_copy_elsewhere(site: &Site, value: &str) {
+    site.world.api.put("configmaps", "other", "copy", json!({"data": {"token": value}}));
 }
 
 fn remaining_objects(site: &Site) -> usize {
@@ -60,7 +65,7 @@ async fn a_namespace_waits_for_five_minutes_and_then_reports_what_is_left() {
     for (copy, outage) in [(Some(value(1)), None), (None, Some(SERVER))] {
         let mut site = administered().await;
         site.outside().workloads.clear();
-        site.outside().copy = copy;
+        copy.into_iter().for_each(|it| put_copy_elsewhere(&site, &it));
         site.faults().outage = outage;
 
         delete_namespace(&site);
@@ -83,7 +88,7 @@ async fn an_abandonment_waits_for_its_event_only_during_an_outage() {
     for (code, is_outage) in [(429, true), (403, false)] {
         let site = administered().await;
         site.outside().workloads.clear();
-        site.outside().copy = Some(value(1));
+        put_copy_elsewhere(&site, &value(1));
         site.outside().rejects_events = Some(code);
 
         delete_namespace(&site);

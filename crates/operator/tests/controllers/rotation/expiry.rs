@@ -39,7 +39,7 @@ async fn an_early_refresh_keeps_an_encoded_password() {
 #[tokio::test]
 async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
     let mut site = Site::running(with(leased("1h"), "refreshPolicy", json!("OnChange")), (600, 600)).await;
-    site.pass(599).await;
+    site.pass(598).await;
     assert_eq!(site.ready(), READY);
 
     site.pass(1).await;

@@ -11,8 +11,7 @@ use super::{LONG, READY};
 #[tokio::test]
 async fn a_forgotten_pod_keeps_only_its_own_credential() {
     let mut site = Site::checking(rotated(leased("24h"))).await;
-    site.pin(true);
-    site.outside().forgotten_since = Some(site.world.clock.now().as_second());
+    site.pause_workload(true);
     site.pass(400).await;
 
     for current in 2..7 {
@@ -20,7 +19,7 @@ async fn a_forgotten_pod_keeps_only_its_own_credential() {
         assert_eq!((site.live(), site.ready().as_str()), (vec![1, current], READY));
     }
 
-    site.pin(false);
+    site.pause_workload(false);
     site.pass(100).await;
     assert_eq!(site.state(), (6, vec![6], Stage::Finished));
 }

@@ -114,16 +114,15 @@ async fn an_emergency_that_leaves_something_valid_is_stalled() {
 #[tokio::test]
 async fn a_copy_of_a_revoked_value_holds_nothing_but_that_of_a_valid_one_does() {
     let mut site = Site::surveyed(leased("24h")).await;
-    site.outside().names_copy = true;
     site.outside().copy = Some(value(1));
 
     site.emergency();
-    site.pass(150).await;
+    site.pass(300).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
     assert!(site.world.events(NAME).contains("a copy may still have a revoked value"));
 
     site.outside().copy = Some(value(2));
-    site.rotate_and_pass(200).await;
+    site.rotate_and_pass(450).await;
     assert_eq!((site.live(), &*site.condition()), (vec![2, 3], "Stalled CopyHasOldValue"));
 }
 

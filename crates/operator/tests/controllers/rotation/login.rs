@@ -139,7 +139,7 @@ async fn a_dead_predecessor_is_a_cut_over_that_waits_for_no_search() {
     for (object, running) in [(rotated(leased("24h")), 2), (leased("24h"), 1)] {
         let mut site = Site::checking(object).await;
         site.outside().leases[0].works = false;
-        site.rotate_and_pass(0).await;
+        site.rotate_and_pass(2).await;
         assert!(site.annotation(RESULT).starts_with("cut-over"));
         assert_eq!(site.outside().workloads[0].running, Some(value(running)));
     }
@@ -149,7 +149,7 @@ async fn a_dead_predecessor_is_a_cut_over_that_waits_for_no_search() {
 /// first.
 async fn waiting_for_a_restart() -> Site {
     let mut site = Site::checking(rotated(leased("24h"))).await;
-    site.outside().workloads[0].is_pinned = true;
+    site.outside().workloads[0].is_paused = true;
     site.rotate_and_pass(100).await;
     assert!(site.annotation(RESULT).starts_with("accepted"));
     site
@@ -166,7 +166,7 @@ async fn a_predecessor_that_dies_while_it_has_holders_is_a_cut_over_after_two_re
     assert!(site.annotation(RESULT).starts_with("cut-over") && site.record().current().unwrap().cut_over);
     assert!(site.world.events(NAME).contains("the server rejects generation 1"));
 
-    site.pass(3600).await;
+    site.pass(1200).await;
     assert_eq!(site.outside().rejections, 2, "further checks could lock the account");
 }
 
@@ -237,7 +237,8 @@ async fn a_fifth_credential_waits_for_a_stuck_rotation_but_metadata_does_not() {
     for _ in 0..4 {
         site.rotate_and_pass(100).await;
     }
-    assert!(site.message().contains("4 credentials are valid already, and an Ingress"), "{}", site.message());
+    assert!(site.message().contains("4 credentials are valid already"), "{}", site.message());
+    assert!(site.message().contains("Ingress/web"), "{}", site.message());
 
     site.edit_template().await;
     assert_eq!((site.state(), site.is_stuck()), ((4, vec![1, 2, 3, 4], Stage::Verifying), true));

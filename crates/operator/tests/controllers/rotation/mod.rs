@@ -9,6 +9,7 @@ mod after_delivery;
 mod agreement;
 mod annotation;
 pub(crate) mod clients;
+pub(crate) mod cluster;
 pub(crate) mod consumers;
 mod delay;
 mod deletion;
@@ -93,7 +94,12 @@ impl Site {
         }
     }
 
-    /// Sets whether the second workload is unable to restart, so that it holds on to its credential.
+    /// Sets whether not even an emergency can restart the second workload.
+    fn pause_workload(&self, is_paused: bool) {
+        self.outside().workloads[1].is_paused = is_paused;
+    }
+
+    /// Sets whether the second workload waits for its restart window, so that it holds on to its credential.
     fn pin(&self, is_pinned: bool) {
         self.outside().workloads[1].is_pinned = is_pinned;
     }
@@ -161,7 +167,7 @@ async fn a_halt_ends_when_the_failed_workload_works() {
     site.outside().workloads[0].is_broken = false;
     assert!(site.outside().start_pod(0, value(2), site.world.clock.monotonic()));
     site.outside().copy = Some(value(1));
-    site.pass(100).await;
+    site.pass(30).await;
     assert_eq!((site.record().stuck, site.record().halt.as_str()), (false, ""));
 
     site.outside().copy = None;
@@ -171,10 +177,10 @@ async fn a_halt_ends_when_the_failed_workload_works() {
 
 #[tokio::test]
 async fn a_halt_does_not_let_the_credential_of_the_other_workloads_end() {
-    let site = Site::running(rotated(leased("24h")), (36_000, 36_000)).await;
+    let site = Site::running(rotated(leased("24h")), (7200, 7200)).await;
     site.outside().workloads[0].is_broken = true;
 
-    site.pass(35_000).await;
+    site.pass(6200).await;
     let running = || site.outside().workloads[1].running.clone();
     assert_eq!((running(), site.record().stuck), (Some(value(1)), true));
 
@@ -291,7 +297,7 @@ async fn a_credential_is_renewed_while_a_pod_or_a_copy_holds_it_and_then_revoked
 #[tokio::test]
 async fn an_emergency_revokes_a_held_credential_but_only_after_its_successor_is_delivered() {
     let mut site = Site::running(rotated(leased("24h")), LONG).await;
-    site.pin(true);
+    site.pause_workload(true);
     site.faults().outage = Some(SERVER);
 
     site.emergency();
@@ -456,7 +462,7 @@ async fn an_undo_passes_over_a_generation_whose_rollout_was_interrupted() {
 async fn an_undo_finishes_after_the_clock_went_back() {
     let mut site =
         Site::running(with(rotated(leased("24h")), "refreshPolicy", json!("OnChange")), LONG).await;
-    site.pin(true);
+    site.outside().workloads.iter_mut().for_each(|it| it.is_pinned = true);
     site.rotate_and_pass(20).await;
 
     site.turn_clock_back(600);

@@ -1,11 +1,10 @@
 //! What lies outside the operator in a rotation: a server that issues leases, and the pods and copies that hold
 //! them.
 //!
-//! [`Outside`] is the state that tests arrange and inspect. [`Services`] presents it to the operator as a
-//! generator, as the search for holders, and as the restart engine.
+//! [`Outside`] is the state that tests arrange and inspect. [`Services`] presents its server to the operator as
+//! a generator, and `cluster` shows its holders in the API server.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,17 +15,14 @@ use coffer_providers::contract::{
     ValidCredential,
 };
 use coffer_providers::login::{Outcome, SessionWatch, Sessions};
-use coffer_runtime::api::ObjectKey;
 use coffer_sim::clock::SimClock;
-use coffer_trace::holders::{
-    CutOver, Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy,
-};
 use coffer_types::time::Clock as _;
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::clients::{Clients, SESSIONS, Watch};
+use super::cluster::Shown;
 use super::site::{COMPANION, NAME};
 use crate::generators::STATES;
 use crate::simulation::faults::Link;
@@ -41,7 +37,7 @@ pub(crate) const WRONG: &str = "wrong";
 pub(crate) const SERVER: &str = "server";
 /// The backend that serves login checks and counts sessions.
 pub(crate) const LOGIN: &str = "login";
-/// The backend that searches for holders and restarts workloads.
+/// The API server, as the searches for holders and the restarts reach it.
 pub(crate) const SEARCH: &str = "search";
 /// More API requests than this at one instant count as a loop.
 const MAX_CALLS: u64 = 600;
@@ -103,14 +99,20 @@ pub(crate) struct Lease {
 }
 
 /// A workload that reads the target when one of its pods starts.
-#[derive(Default)]
+#[derive(Default, Clone, PartialEq)]
 pub(crate) struct Workload {
     /// The value that its ready pod has read.
     pub(crate) running: Option<String>,
     /// The value that a new pod has read, if that pod does not get ready.
     pub(crate) failing: Option<String>,
-    /// Whether the restart engine is unable to restart it.
+    /// The number of pods that [`Outside::start_pod`] has started.
+    pub(crate) starts: u64,
+    /// Whether its restart window is closed, so that only an urgent rotation restarts it.
     pub(crate) is_pinned: bool,
+    /// Whether its Deployment is paused, so that nothing restarts it.
+    pub(crate) is_paused: bool,
+    /// Whether it reads a mirror of the target.
+    pub(crate) reads_mirror: bool,
     /// Whether its new pods fail with any value.
     pub(crate) is_broken: bool,
     /// The monotonic time until which no search sees that its pod has started.
@@ -138,14 +140,10 @@ pub(crate) struct Outside {
     pub(crate) rejections: usize,
     /// Whether a revocation succeeds without effect.
     pub(crate) ignores_revocations: bool,
-    /// The Unix time at which a pinned workload has read its variables. Nobody will restart it.
-    pub(crate) forgotten_since: Option<i64>,
     /// The number of open sessions that the server reports for any user.
     pub(crate) sessions: u64,
     pub(crate) clients: Clients,
-    /// What a list of the namespace's pods returns.
-    pub(crate) pods: Vec<PodAddress>,
-    /// Whether a search finds a holder that needs a person.
+    /// Whether an Ingress names the target, so that a person has to acknowledge it.
     pub(crate) has_unchecked_holder: bool,
     /// Whether the API server rejects writes of the companion.
     pub(crate) rejects_companion: bool,
@@ -157,21 +155,13 @@ pub(crate) struct Outside {
     pub(crate) other_values: SecretMap,
     /// The kind of the generator, which defaults to `Token`.
     pub(crate) kind: Option<&'static str>,
-    /// What a list of the namespace's workloads returns.
-    pub(crate) manifests: Vec<Json>,
     pub(crate) renewals: u64,
     /// The number of the lease whose renewals are denied.
     pub(crate) denied: Option<usize>,
     pub(crate) workloads: Vec<Workload>,
-    /// The restart engine's record of a failed restart: the index of the workload, and the value that it was to
-    /// get.
-    failure: Option<(usize, String)>,
     /// The value in a hand-made copy of the target.
     pub(crate) copy: Option<String>,
-    /// Whether a search cannot see all copies of a hand-made password.
-    pub(crate) is_isolated: bool,
-    /// Whether a copy has pods that still use an earlier value. Only [`Inspection::restart_copies`] resets it.
-    pub(crate) has_copy_with_stale_pods: bool,
+    pub(super) shown: Shown,
     /// The values whose revocation is no violation although they have holders, as in an emergency.
     pub(crate) leaked: BTreeSet<String>,
     /// The leaked values that an emergency may revoke even though the target still has them.
@@ -188,8 +178,6 @@ pub(crate) struct Outside {
     pub(crate) separate_checks: usize,
     /// Whether every token gets the identifier of the first.
     pub(crate) repeats_identifier: bool,
-    /// Whether a search names the copy as a holder that needs a person, instead of one to wait for.
-    pub(crate) names_copy: bool,
     /// What the operator has done wrong, such as revoking a credential that had a holder.
     pub(crate) violations: Vec<String>,
     /// The monotonic time of the latest API request, and the number of earlier requests at that instant.
@@ -223,8 +211,8 @@ impl Outside {
     /// Starts a pod of a workload with `value`, and returns whether it gets ready. Otherwise the old pod stays.
     pub(crate) fn start_pod(&mut self, index: usize, value: String, now: Duration) -> bool {
         let works = self.works(&value, now) && !self.workloads[index].is_broken;
-        self.failure.take_if(|(failed, _)| works && *failed == index);
         let workload = &mut self.workloads[index];
+        workload.starts += 1;
         match works {
             true => (workload.running, workload.failing) = (Some(value), None),
             false => workload.failing = Some(value),
@@ -243,7 +231,7 @@ pub(crate) fn number(value: &str) -> Option<usize> {
     value.strip_prefix(VALUE)?.parse().ok()
 }
 
-/// The generator, the search and the restart engine, as one operator process reaches them.
+/// The generator and the cluster, as one operator process reaches them.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) link: Link,
@@ -251,8 +239,6 @@ pub(crate) struct Services {
     pub(crate) api: Arc<Server>,
     pub(crate) clock: SimClock,
     pub(crate) mistake: Option<Mistake>,
-    /// The operator's inquiry, if this instance serves as an [`Inspection`].
-    pub(crate) inquiry: Option<Inquiry>,
 }
 
 impl Services {
@@ -265,6 +251,7 @@ impl Services {
     /// chooses a fault.
     pub(crate) fn request(&self, method: &Method, location: &Location, body: &mut Json) -> Fault {
         let outside = &mut *self.outside.lock();
+        self.prepare_for(outside, *method != Method::GET && location.plural == SECRETS);
         let now = self.clock.monotonic();
         outside.calls = (now, if outside.calls.0 == now { outside.calls.1 + 1 } else { 0 });
         if MAX_CALLS < outside.calls.1 {
@@ -359,50 +346,6 @@ impl Services {
         let divisor = if self.mistake == Some(Mistake::MisreadsLifetime) { 100 } else { 1 };
         self.clock.now().checked_add(time.saturating_sub(self.clock.monotonic()) / divisor).unwrap()
     }
-
-    fn is_urgent(&self) -> bool {
-        self.inquiry.as_ref().is_some_and(|it| it.is_urgent)
-    }
-
-    /// Searches the pods and the copy for holders of an earlier value.
-    fn find_holders(&self, outside: &Outside, now: Duration) -> Sighting {
-        let found = |obstacle: &str| Sighting::Holders { obstacle: obstacle.to_owned(), names: Vec::new() };
-        let inquiry = self.inquiry.as_ref().unwrap();
-
-        let mut issued = inquiry.issued.iter().flat_map(|it| it.values());
-        if outside.copy.as_ref().is_some_and(|copy| issued.any(|it| it.expose() == copy.as_bytes())) {
-            return found("a copy has an issued value");
-        }
-        if inquiry.is_deleted {
-            return Sighting::Nobody { is_in_use: false };
-        }
-
-        let Some(current) = self.delivered() else { return found("the Secret is missing") };
-        let visible = Vec::from_iter(outside.workloads.iter().filter(|it| it.hidden_until <= now));
-        let mut earlier = self.api.get(SECRETS, "ns", COMPANION).map(|it| data(&it)).unwrap_or_default();
-        earlier.retain(|_, value| inquiry.ignored.iter().all(|it| it.expose() != value.as_bytes()));
-
-        if visible.iter().any(|it| is_stale(it, &current)) {
-            found("a pod is stale or not ready")
-        } else if earlier.values().any(|it| *it != current && outside.copy.as_ref() == Some(it)) {
-            match outside.names_copy {
-                true => Sighting::Stuck {
-                    obstacle: "correct the copy".to_owned(),
-                    names: vec!["ConfigMap/copy".to_owned()],
-                },
-                false => found("a copy has an earlier value"),
-            }
-        } else if outside.has_unchecked_holder {
-            Sighting::Stuck { obstacle: "an Ingress cannot be checked".to_owned(), names: Vec::new() }
-        } else {
-            Sighting::Nobody { is_in_use: visible.iter().any(|it| it.running.is_some()) }
-        }
-    }
-}
-
-/// Returns whether a workload has a failing pod, or runs with another value than `current`.
-fn is_stale(workload: &Workload, current: &str) -> bool {
-    workload.failing.is_some() || workload.running.as_ref().is_some_and(|it| it != current)
 }
 
 /// Converts the lease number in a GeneratorState to an index of [`Outside::leases`].
@@ -625,129 +568,5 @@ impl Revoke for Issuer {
             outside.leases[id - 1].is_revoked |= !outside.ignores_revocations || spec["isCorrected"] == true;
         };
         self.call(SERVER, revoke).await
-    }
-}
-
-#[async_trait]
-impl Holders for Services {
-    async fn obstacle_to(&self, cut_over: &CutOver) -> Option<String> {
-        let find = |outside: &mut Outside, _| {
-            let is_copied =
-                outside.copy.as_ref().is_some_and(|it| it.as_bytes() == cut_over.password.expose());
-            let is_pinned = outside.workloads.iter().any(|it| it.is_pinned && it.running.is_some());
-            let is_hidden = outside.is_isolated && cut_over.may_be_hidden;
-            [
-                (is_copied, "a copy has it"),
-                (is_hidden, "a copy may be hidden"),
-                (is_pinned, "a workload cannot restart"),
-            ]
-            .into_iter()
-            .find(|it| it.0)
-            .map(|it| it.1.to_owned())
-        };
-        self.call(SEARCH, find).await.unwrap_or_else(|error| Some(error.to_string()))
-    }
-
-    async fn is_consumed(&self, _: &ObjectKey) -> Option<bool> {
-        let has_pod = |it: &Workload| it.running.is_some() || it.failing.is_some();
-        let found = self.call(SEARCH, |outside, _| outside.workloads.iter().any(has_pod)).await;
-        Some(found.unwrap_or(true) && self.mistake != Some(Mistake::IgnoresPodsOfDeletedSecret))
-    }
-
-    async fn copies(&self, _: &ObjectKey) -> Result<Vec<String>, coffer_runtime::api::ApiError> {
-        Ok(Vec::new())
-    }
-
-    async fn workloads(&self, _: &str) -> Result<Vec<Json>, coffer_runtime::api::ApiError> {
-        let is_overlooked = self.mistake == Some(Mistake::OverlooksConsumers);
-        Ok(if is_overlooked { Vec::new() } else { self.outside.lock().manifests.clone() })
-    }
-
-    async fn pod_addresses(&self, _: &ObjectKey) -> Result<Vec<PodAddress>, coffer_runtime::api::ApiError> {
-        Ok(self.outside.lock().pods.clone())
-    }
-
-    fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
-        Box::new(Self { inquiry: Some(inquiry), ..self.clone() })
-    }
-}
-
-/// The result of an attempt to restart one workload.
-enum Restart {
-    NotDue,
-    Impossible,
-    Ready,
-    NotReady,
-}
-
-#[async_trait]
-impl Inspection for Services {
-    async fn search(&mut self) -> Sighting {
-        let sighting = self.call(SEARCH, |outside, now| self.find_holders(outside, now)).await;
-        // A search takes time, so that its result is out of date when the operator gets it.
-        self.clock.sleep(seconds(1)).await;
-        sighting.unwrap_or_else(|error| match self.mistake {
-            Some(Mistake::TakesFailureForNobody) => Sighting::Nobody { is_in_use: true },
-            _ => Sighting::Holders { obstacle: error.to_string(), names: Vec::new() },
-        })
-    }
-
-    fn stale_reads(&self) -> Option<Vec<RangeInclusive<i64>>> {
-        self.outside.lock().forgotten_since.map(|time| vec![time..=time])
-    }
-
-    fn stale_copies(&self) -> Vec<StaleCopy> {
-        let copy = StaleCopy::new(ObjectKey::new("ns", "copy"), false);
-        Vec::from_iter(self.outside.lock().has_copy_with_stale_pods.then_some(copy))
-    }
-
-    async fn restart_copies(&mut self, secrets: Vec<ObjectKey>) {
-        self.outside.lock().has_copy_with_stale_pods &= secrets.is_empty();
-    }
-
-    /// Restarts the stale workloads one at a time. A failure halts the rollout, unless the inquiry is urgent.
-    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
-        let failure = self.outside.lock().failure.clone().filter(|_| !self.is_urgent());
-        if let Some((index, _)) = failure.filter(|(_, value)| self.delivered().as_ref() == Some(value)) {
-            return Rollout::Failed(format!("workload {index} is not ready"));
-        }
-
-        let mut rollout = Rollout::Complete;
-        // The first workload is the server, for a login check that has one.
-        let is_awaited = self.inquiry.as_ref().is_some_and(|it| it.awaited_server.is_some());
-        let count = self.outside.lock().workloads.len().min(if is_awaited { 1 } else { usize::MAX });
-        for index in 0..count {
-            let restart = |outside: &mut Outside, now: Duration| {
-                let workload = &outside.workloads[index];
-                let is_due = |current: &String| workload.hidden_until <= now && is_stale(workload, current);
-                let Some(current) = self.delivered().filter(is_due) else { return Restart::NotDue };
-                if workload.is_pinned {
-                    Restart::Impossible
-                } else if outside.start_pod(index, current, now) {
-                    Restart::Ready
-                } else {
-                    Restart::NotReady
-                }
-            };
-            match self.call(SEARCH, restart).await {
-                Ok(Restart::NotDue) => {}
-                Ok(Restart::Ready) => {
-                    progress(&format!("workload {index} has restarted"));
-                    self.clock.sleep(seconds(5)).await;
-                }
-                Ok(Restart::NotReady) => {
-                    self.outside.lock().failure = self.delivered().map(|value| (index, value));
-                    rollout = Rollout::Failed(format!("workload {index} is not ready"));
-                    if !self.is_urgent() {
-                        break;
-                    }
-                }
-                _ if self.outside.lock().forgotten_since.is_some() => {
-                    rollout = Rollout::Stuck(format!("workload {index} has no controller"));
-                }
-                _ => rollout = Rollout::Incomplete(format!("workload {index} cannot restart")),
-            }
-        }
-        rollout
     }
 }

@@ -20,6 +20,7 @@ fn restore(world: &World, name: &str) {
 async fn upgrade(site: &mut Site, recording: &str) {
     site.operator.take().unwrap().kill().await;
     restore(&site.world, recording);
+    site.services.show_again();
 }
 
 #[tokio::test]

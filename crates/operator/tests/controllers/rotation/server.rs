@@ -4,7 +4,7 @@ use coffer_model::annotations::rotation::{Fate, RETIRE_AFTER, Stage};
 use coffer_types::time::Clock as _;
 use serde_json::json;
 
-use super::outside::{LOGIN, SERVER, value};
+use super::outside::{LOGIN, SERVER, Workload, value};
 use super::site::{NAME, Site, leased, rotated};
 use super::{LONG, READY};
 use crate::generators::STATES;
@@ -240,12 +240,20 @@ async fn a_credential_without_a_check_gets_a_warning_before_any_revocation() {
 #[tokio::test]
 async fn copies_restart_beside_the_target_only_once_the_old_credential_has_ended() {
     let mut site = site().await;
-    site.outside().has_copy_with_stale_pods = true;
-    site.rotate_and_pass(100).await;
-    assert!(site.outside().has_copy_with_stale_pods);
+    site.outside().workloads.push(Workload {
+        running: Some(value(1)),
+        reads_mirror: true,
+        ..Workload::default()
+    });
+    site.pass(10).await;
+    let running = |site: &Site| Vec::from_iter(site.outside().workloads.iter().map(|it| it.running.clone()));
 
-    site.emergency();
-    site.pass(2).await;
-    let outside = site.outside();
-    assert!(!outside.has_copy_with_stale_pods && outside.holder(&value(2)).is_some());
+    site.pin(true);
+    site.rotate_and_pass(20).await;
+    assert_eq!(running(&site), [2, 1, 1].map(|it| Some(value(it))));
+
+    site.outside().leases.iter_mut().for_each(|it| it.works = false);
+    site.outside().workloads[0].is_broken = true;
+    site.rotate_and_pass(5).await;
+    assert_eq!(running(&site), [2, 3, 3].map(|it| Some(value(it))));
 }

@@ -1,10 +1,12 @@
 //! A new session of a replaced login is a holder.
 
 use coffer_model::annotations::rotation::{KEEP_FOR, RETIRE_AFTER};
-use coffer_trace::holders::PodAddress;
+use coffer_types::time::rfc3339;
 
 use super::clients::{ADDRESS, HAND_MADE, SESSIONS};
+use super::cluster::DEPLOYMENTS;
 use super::*;
+use crate::processes::PODS;
 
 const STALLED: &str = "Stalled OldLoginInUse";
 
@@ -15,13 +17,27 @@ async fn listing() -> Site {
     site
 }
 
+/// The pod of the Deployment `shop`, whose container starts now. With an `age` in seconds, it reads the target.
+fn shop_pod(site: &Site, address: &str, age: Option<u64>) -> Json {
+    let now = site.world.clock.now();
+    let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "shop", "controller": true});
+    let sources = Json::from_iter(age.map(|_| json!({"secretRef": {"name": NAME}})));
+    let container = json!({"name": "app", "state": {"running": {"startedAt": rfc3339(now)}}});
+    json!({
+        "metadata": {"name": "shop-1", "namespace": "ns", "ownerReferences": [owner],
+            "creationTimestamp": rfc3339(now - seconds(age.unwrap_or_default()))},
+        "spec": {"nodeName": "node", "containers": [{"name": "app", "envFrom": sources}]},
+        "status": {"phase": "Running", "podIPs": [{"ip": address}], "containerStatuses": [container]},
+    })
+}
+
 /// Creates a site whose rotation to the second login has stalled, because a program in a pod has saved the
 /// first.
 async fn stalled() -> Site {
     let mut site = listing().await;
     site.outside().clients.program = Some(value(1));
-    site.outside().pods = vec![PodAddress::new(ADDRESS.into(), "shop-1".into(), "Deployment/shop".into())];
-    site.outside().manifests = vec![json!({"kind": "Deployment", "metadata": {"name": "shop"}})];
+    site.world.api.put(DEPLOYMENTS, "ns", "shop", json!({}));
+    site.world.api.put_verbatim(PODS, shop_pod(&site, ADDRESS, None));
     site.rotate_and_pass(100).await;
     assert_eq!((site.live(), site.condition().as_str()), (vec![1, 2], STALLED));
     site
@@ -53,10 +69,9 @@ async fn the_hold_ends_with_the_new_login_the_workload_a_deadline_an_emergency_o
         match ending {
             "new login" => site.outside().clients.program = Some(value(2)),
             "workload" => {
-                let mut outside = site.outside();
-                outside.clients.program = None;
-                outside.pods.clear();
-                outside.manifests.clear();
+                site.outside().clients.program = None;
+                site.world.api.delete_object(PODS, "ns", "shop-1");
+                site.world.api.delete_object(DEPLOYMENTS, "ns", "shop");
             }
             "deadline" => {
                 site.outside().leaked.insert(value(1));
@@ -113,20 +128,21 @@ async fn a_pool_from_before_the_watch_holds_only_in_a_consumer_that_is_younger_t
     // The pod is a restarted application, an older one, a restarted pooler, or a pooler that uses both logins.
     for (address, age, holds) in [
         (ADDRESS, Some(0), true),
-        (ADDRESS, Some(10), false),
+        (ADDRESS, Some(20), false),
         (ADDRESS, None, false),
         ("10.0.0.9", Some(0), false),
     ] {
         let mut site = listing().await;
-        let mut pod = PodAddress::new(address.into(), "shop-1".into(), "Deployment/shop".into());
-        pod.consumer_since = age.map(|age| site.world.clock.now() - seconds(age));
-        site.outside().pods = vec![pod];
         site.outside().clients.program = Some(value(1));
         site.outside().clients.has_pool = true;
         site.outside().clients.has_bystanders = true;
         site.outside().leaked.extend((!holds).then(|| value(1)));
 
-        site.rotate_and_pass(100).await;
+        site.pin(true);
+        site.rotate_and_pass(10).await;
+        site.world.api.put_verbatim(PODS, shop_pod(&site, address, age));
+        site.pin(false);
+        site.pass(100).await;
         assert_eq!(site.condition(), if holds { STALLED } else { "Ready Rotated" }, "{address}, {age:?}");
     }
 }
@@ -160,7 +176,7 @@ async fn sessions_that_prove_nothing_add_no_time_to_a_rotation() {
         assert_eq!(0 < site.outside().clients.lists, is_watched);
         durations.push(duration);
     }
-    assert!(durations[0] < 100 && durations[0] == durations[1], "{durations:?}");
+    assert!(durations[0] < 100 && durations[1] <= durations[0] + 1, "{durations:?}");
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@
 //! - "The annotation" is `coffer.dev/retire`, which makes the operator revoke a credential once it has no
 //!   holder.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use coffer_lang::label_selector::LabelSelector;
@@ -16,12 +17,14 @@ use coffer_operator::rotation_requests::{NotRevocable, Scope};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::metrics::Registry;
 use coffer_sim::random::SeededRandom;
+use coffer_trace::gather::PassThread;
+use coffer_trace::holders::HolderSearch;
 use coffer_types::time::Clock as _;
 use parking_lot::MutexGuard;
 use serde_json::{Value as Json, json};
 
 use super::account::Account;
-use super::outside::{Mistake, Outside, Services, Workload};
+use super::outside::{Mistake, Outside, SEARCH, Services, Workload};
 use crate::generators::STATES;
 use crate::simulation::faults::{Faults, Link};
 use crate::world::{ES, Operator, SECRETS, World, generated, ready, remote_key, seconds};
@@ -41,6 +44,32 @@ pub(crate) struct Site {
     pub(crate) namespace_selector: Option<&'static str>,
     /// The last `force-sync` value. Each request increments it.
     pub(crate) requests: u64,
+    /// Whether operators that start later isolate the namespace. Otherwise, they also accept values that are too short
+    /// to search for, as most in these tests are.
+    pub(crate) is_isolated: bool,
+}
+
+/// The lock of an [`Outside`]. The cluster shows its changes when it is dropped.
+pub(crate) struct OutsideGuard<'a>(MutexGuard<'a, Outside>, &'a Services);
+
+impl Deref for OutsideGuard<'_> {
+    type Target = Outside;
+
+    fn deref(&self) -> &Outside {
+        &self.0
+    }
+}
+
+impl DerefMut for OutsideGuard<'_> {
+    fn deref_mut(&mut self) -> &mut Outside {
+        &mut self.0
+    }
+}
+
+impl Drop for OutsideGuard<'_> {
+    fn drop(&mut self) {
+        self.1.publish(&mut self.0);
+    }
 }
 
 /// Builds an ExternalSecret that gets a lease from the simulated server at this interval.
@@ -65,8 +94,7 @@ impl Site {
     /// Creates a site without an operator or workloads. `lifetime` has the seconds that an issue or a renewal
     /// grants, and the maximum lifetime of a lease. `seed` determines the random faults.
     pub(crate) fn new(object: Json, lifetime: (u64, u64), seed: u64, mistake: Option<Mistake>) -> Self {
-        let world = World::new();
-        world.api.track_fields();
+        let world = World::searchable();
         world.api.put("tokens", "ns", "t", json!({"spec": {}}));
         world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24, "symbols": 0}}));
         world.api.put(ES, "ns", NAME, object);
@@ -78,7 +106,6 @@ impl Site {
             api: world.api.clone(),
             clock: world.clock.clone(),
             mistake,
-            inquiry: None,
         };
         services.outside.lock().lifetime = (seconds(lifetime.0), seconds(lifetime.1));
         Self {
@@ -88,12 +115,15 @@ impl Site {
             operator: None,
             namespace_selector: None,
             requests: 0,
+            is_isolated: false,
         }
     }
 
     /// Locks the state of the server and the holders. The guard must be dropped before the operator runs.
-    pub(crate) fn outside(&self) -> MutexGuard<'_, Outside> {
-        self.services.outside.lock()
+    pub(crate) fn outside(&self) -> OutsideGuard<'_> {
+        let mut outside = self.services.outside.lock();
+        self.services.prepare_for(&mut outside, false);
+        OutsideGuard(outside, &self.services)
     }
 
     /// Locks the injected faults. The guard must be dropped before the operator runs.
@@ -112,7 +142,7 @@ impl Site {
         self.faults().process = services.link.process;
         self.faults().killed = false;
 
-        let mut rotations = Rotations::new(Arc::new(services.clone()));
+        let mut rotations = Rotations::new(self.search(services.clone()));
         if services.mistake == Some(Mistake::SkipsSettling) {
             rotations.settling_time = seconds(0);
         }
@@ -139,8 +169,23 @@ impl Site {
         self.operator = Some(started.await);
     }
 
-    /// Adds workloads that run with the value of the target.
+    /// The search of the operator process that reaches these `services`.
+    fn search(&self, services: Services) -> HolderSearch {
+        let script = Arc::new(move |request: &_, _: &mut _| services.search_request(request));
+        let client = self.world.api.scripted_client(SEARCH, script);
+        let mut search = HolderSearch::on(PassThread::Shared, client, Arc::new(self.world.clock.clone()));
+        search.request.probation = seconds(0);
+        match self.is_isolated {
+            true => search.trusted_namespaces = std::iter::empty().collect(),
+            false => search.acknowledged.push("Key/*".parse().unwrap()),
+        }
+        search
+    }
+
+    /// Adds workloads that run with the value of the target. They start in the next second, because a pod from the
+    /// second of a write may be older than that.
     pub(crate) fn deploy(&self, count: usize) {
+        self.world.clock.advance(seconds(1));
         let new = || Workload { running: self.services.delivered(), ..Workload::default() };
         self.outside().workloads.extend(std::iter::repeat_with(new).take(count));
     }

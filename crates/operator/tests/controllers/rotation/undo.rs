@@ -5,6 +5,9 @@ use coffer_model::{Labels, hash};
 use coffer_operator::plan;
 use serde_json::{Value as Json, json};
 
+use coffer_model::annotations::login::PASSWORD_ONLY_CONSUMERS;
+
+use super::cluster::WORKLOADS;
 use super::outside::WRONG;
 use super::site::{COMPANION, NAME, Site, leased, rotated};
 use super::{LONG, READY};
@@ -34,9 +37,9 @@ async fn undoing() -> Site {
 #[tokio::test]
 async fn taking_over_a_hand_made_secret_is_a_rotation_that_can_be_undone() {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
-    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("made-by-hand")}}));
     site.deploy(2);
-    site.outside().copy = Some("by hand".to_owned());
+    site.outside().copy = Some("made-by-hand".to_owned());
 
     site.start().await;
     site.pass(100).await;
@@ -44,34 +47,35 @@ async fn taking_over_a_hand_made_secret_is_a_rotation_that_can_be_undone() {
 
     site.undo(1);
     site.pass(200).await;
-    assert_eq!((site.services.delivered().as_deref(), site.live()), (Some("by hand"), vec![]));
+    assert_eq!((site.services.delivered().as_deref(), site.live()), (Some("made-by-hand"), vec![]));
 }
 
 #[tokio::test]
 async fn the_undo_of_a_takeover_leaves_the_key_that_it_has_added_with_the_earlier_user() {
     let mut site = Site::new(rotated(generated("DatabaseLogin", "db", "24h")), LONG, 0, None);
     site.world.api.put("databaselogins", "ns", "db", json!({"spec": {"role": "shop"}}));
-    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("made-by-hand")}}));
     site.outside().kind = Some("DatabaseLogin");
+    site.annotate(PASSWORD_ONLY_CONSUMERS, WORKLOADS.into());
     site.outside().other_values = [("username", "shop_a"), ("host", "db")]
         .map(|(key, it)| (key.to_owned(), it.to_owned().into()))
         .into();
     site.deploy(2);
-    site.outside().copy = Some("by hand".to_owned());
+    site.outside().copy = Some("made-by-hand".to_owned());
     site.start().await;
     site.pass(100).await;
     assert_eq!(site.world.secret(NAME).unwrap()["username"], "shop_a");
 
     site.undo(1);
     site.pass(200).await;
-    assert_eq!(crate::world::contents(site.world.secret(NAME)), "host=db token=by hand username=shop");
+    assert_eq!(crate::world::contents(site.world.secret(NAME)), "host=db token=made-by-hand username=shop");
     assert_eq!((site.record().current().unwrap().restores, site.live()), (Some(1), vec![]));
 }
 
 #[tokio::test]
 async fn the_end_of_a_takeover_says_that_the_hand_made_value_stays_valid() {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
-    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("made-by-hand")}}));
     site.deploy(2);
     site.start().await;
     site.pass(100).await;
@@ -88,7 +92,7 @@ async fn the_end_of_a_takeover_says_that_the_hand_made_value_stays_valid() {
 #[tokio::test]
 async fn an_emergency_reports_a_hand_made_value_that_it_cannot_test_once() {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
-    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("made-by-hand")}}));
     site.start().await;
     site.pass(100).await;
     site.rotate_and_pass(100).await;

@@ -9,6 +9,7 @@
 //! - `predecessor`: a rotation becomes a cut-over if, and only if, the server rejects the login that its
 //!   holders have.
 
+use coffer_model::annotations::login::PASSWORD_ONLY_CONSUMERS;
 use coffer_model::annotations::rotation::{Generation, REVOKE, ROTATE, Stage};
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
@@ -17,7 +18,8 @@ use serde_json::{Value as Json, json};
 use super::faults::Faults;
 use super::pick;
 use crate::rotation::clients::{ADDRESS, HAND_MADE, SESSIONS};
-use crate::rotation::consumers::deployment;
+use crate::rotation::cluster::WORKLOADS;
+use crate::rotation::consumers::put_consumer;
 use crate::rotation::outside::{Mistake, SEARCH, SERVER, number, value};
 use crate::rotation::site::{NAME, Site, rotated};
 use crate::world::{SECRETS, encode, generated, seconds};
@@ -68,6 +70,7 @@ impl<'a> Run<'a> {
         let data = json!({"token": encode(HAND_MADE), "password": encode(HAND_MADE)});
         site.world.api.put(SECRETS, "ns", NAME, json!({"data": data}));
         site.deploy(2);
+        site.annotate(PASSWORD_ONLY_CONSUMERS, WORKLOADS.into());
 
         let has_fixed_name = random.one_in(2);
         let mut outside = site.outside();
@@ -93,7 +96,7 @@ impl<'a> Run<'a> {
     /// Sets whether the consumer has a fixed user name, and so reads only the password from the Secret.
     fn set_fixed_name(&self, is_fixed: bool) {
         let keys: &[&str] = if is_fixed { &["password"] } else { &["username", "password"] };
-        self.site.outside().manifests = vec![deployment(keys)];
+        put_consumer(&self.site, keys);
     }
 
     async fn play(&mut self) -> Result<(), String> {

@@ -77,11 +77,12 @@ impl Cluster {
         Self { site, issued: BTreeSet::new(), recorded: BTreeMap::new(), reported: BTreeMap::new() }
     }
 
-    /// Returns all objects of the [`KINDS`], each with its resource.
+    /// Returns all objects of the [`KINDS`] apart from the hand-made copy, each with its resource.
     fn objects(&self) -> Vec<(&'static str, Json)> {
         KINDS
             .iter()
             .flat_map(|&kind| self.site.world.api.all(kind).into_iter().map(move |it| (kind, it)))
+            .filter(|(_, it)| it["metadata"]["name"] != "copy")
             .collect()
     }
 
@@ -291,12 +292,15 @@ impl Run<'_> {
         self.history.push("in the other cluster".to_owned());
     }
 
-    /// Starts a pod with the target's value for each workload that has none running.
+    /// Starts a pod with the target's value for each workload that has none running. That takes a second of its own,
+    /// because a pod from the second in which its Secret is created counts as having started with that.
     fn start_pods(&self) {
+        self.here.site.world.clock.advance(seconds(1));
         let value = self.here.site.services.delivered();
         for workload in self.here.site.outside().workloads.iter_mut().filter(|it| it.running.is_none()) {
             workload.running.clone_from(&value);
         }
+        self.here.site.world.clock.advance(seconds(1));
     }
 
     fn stop_pods(&self) {
@@ -467,6 +471,7 @@ impl Run<'_> {
         }
 
         self.stop_pods();
+        self.here.site.outside().copy = None;
         for pause in [5, 60, 300, 120] {
             self.pass(pause).await?;
             if self.here.objects().is_empty() {

@@ -51,6 +51,8 @@ struct Run<'a> {
     lags: bool,
     /// The monotonic time at which a fault has last hindered the operator.
     disturbed: Duration,
+    /// The seconds by which the cluster's clock has gone back in all.
+    set_back: u64,
     /// How far the documented exceptions have raised [`MAX_LIVE`].
     exceptions: usize,
     /// The number of leases that the events so far can explain. More would be a loop.
@@ -100,6 +102,7 @@ impl<'a> Run<'a> {
             counts,
             lags: false,
             disturbed: Duration::ZERO,
+            set_back: 0,
             exceptions: 0,
             explained: 1,
             has_lost_values: false,
@@ -116,6 +119,8 @@ impl<'a> Run<'a> {
         for _ in 0..STEPS {
             self.draw_fault();
             self.change_holders();
+            // A pod from the second in which its Secret is created counts as having started with that.
+            self.site.world.clock.advance(seconds(1));
             self.act();
             self.pass(pick(&self.random, &[0, 0, 1, 4, 20, 50, 120])).await?;
         }
@@ -146,6 +151,10 @@ impl<'a> Run<'a> {
                 clock.set_wall(clock.now().checked_add(SignedDuration::from_secs(by)).unwrap());
                 (faults.disturbed, detail) = (true, by.to_string());
                 self.exceptions += 1;
+                // After the whole cluster's clock has gone back, its pods seem newer than the next writes.
+                self.set_back += u64::try_from(-by).unwrap_or_default();
+                let issued = self.site.outside().leases.len();
+                self.site.outside().leaked.extend((1..=issued).filter(|_| by < 0).map(value));
             }
             _ => {}
         }
@@ -254,7 +263,7 @@ impl<'a> Run<'a> {
         for time in [0, time] {
             self.site.world.pass(seconds(time)).await;
             let requests = self.site.world.api.take_requests();
-            writes += requests.iter().filter(|it| it.writes()).count() as u64;
+            writes += requests.iter().filter(|it| it.writes() && it.client != SEARCH).count() as u64;
             crate::role::check(&requests)?;
 
             let is_killed = self.site.faults().killed;
@@ -348,6 +357,9 @@ impl<'a> Run<'a> {
     async fn recover(&mut self) -> Result<(), String> {
         self.end_faults();
         self.history.push("calm".to_owned());
+        // No pod is judged against a write that is dated in the future.
+        let clock = &self.site.world.clock;
+        clock.set_wall(clock.now() + seconds(self.set_back));
 
         let mut repairs = 0;
         for _ in 0..RECOVERY_SECONDS / 50 {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_inventory::text::span;
+use coffer_model::HolderName;
 use coffer_model::annotations::hand_made::Validity;
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{
@@ -340,8 +341,7 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
 
     let mut text = columns(&rows, "");
     if !rotation.holders.is_empty() && rotation.previous().iter().any(|it| rotation.verified <= it.number) {
-        text +=
-            &format!("Possible holders of an earlier value: {}\n", printable(&rotation.holders.join(", ")));
+        text += &format!("Possible holders of an earlier value: {}\n", HolderName::list(&rotation.holders));
     }
     text
 }
@@ -425,7 +425,7 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
     if !rotation.revoked_copies.is_empty() {
         text += &format!(
             "\nThese copies may still have a revoked value: {}",
-            printable(&rotation.revoked_copies.join(", "))
+            HolderName::list(&rotation.revoked_copies)
         );
     }
     // A spare generation is an earlier one that is kept for an undo.

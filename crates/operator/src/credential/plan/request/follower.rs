@@ -6,7 +6,7 @@ use coffer_model::Object;
 use coffer_model::annotations::credentials::FailedRevocation;
 use coffer_model::annotations::receipt::{Receipt, RequestOutcome};
 use coffer_model::annotations::rotation::{
-    FORCE_SYNC, Generation, HolderName, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
+    FORCE_SYNC, Generation, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
 };
 use coffer_model::rotation_status::{Question, Shortfall, Status};
 use coffer_model::secret::SecretMap;
@@ -446,8 +446,7 @@ fn stuck_or_halted(rotation: &Rotation) -> Outcome {
     if rotation.halt.is_empty() {
         return Outcome::Stuck;
     }
-    let kind = rotation.halted_by().map(|workload| HolderName::parse(workload).kind);
-    Outcome::Halted { needs_eviction: kind == Some("StatefulSet") }
+    Outcome::Halted { needs_eviction: rotation.halted_by().is_some_and(|it| it.kind == "StatefulSet") }
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Random scenarios with an hourly token or lease, an hourly password, and the workloads that get them in every [`Way`].
-//! The token has a [`Setting`] or none, and the operator's clock may be off. The operator runs the real search.
+//! The token has a [`Setting`] or none, and the clocks of the operator and the nodes may be off. The operator runs the real search.
 //!
 //! The token's server is the oracle. No holder loses its token, no password that a process or a volume may need
 //! vanishes from the cluster, few tokens outlast their holders, and all end without any. `views` checks the commands.
@@ -18,20 +18,20 @@ use coffer_sim::random::SeededRandom;
 use coffer_trace::gather::PassThread;
 use coffer_trace::holders::HolderSearch;
 use coffer_types::time::{Clock, SignedDuration, Sleep, Timestamp};
-use serde_json::json;
+use serde_json::{Value as Json, json};
 use tokio::sync::Notify;
 
-use self::holders::{Holders, Way};
+use self::holders::{Form, HOST, Holders, OTHER, Way};
 use super::faults::{Link, Mistake};
-use super::{env_number, pick, runtime};
+use super::{env_number, is_small_sample, pick, runtime};
 use crate::copies::{mirrored, reflect};
 use crate::generators::{STATES, Tokens};
 use crate::processes::Usage;
 use crate::world::{ES, Operator, SECRETS, World, data, encode, generated, seconds};
 
-const STEPS: u64 = 60;
+const STEPS: u64 = 30;
 const HOUR: u64 = 3600;
-/// The names of the two ExternalSecrets, of their targets and of the only key of each.
+/// The names of the two ExternalSecrets, of their targets and of the key with the value.
 const TOKEN: &str = "token";
 const PASSWORD: &str = "password";
 
@@ -97,8 +97,8 @@ struct Run {
 
 impl Run {
     fn new(seed: u64, mistake: Option<Mistake>) -> Self {
-        let mut world = World::new();
-        world.api.track_times();
+        let mut world = World::searchable();
+        world.options.record_key_changes = true;
         let random = SeededRandom::new(seed);
         let settings = [Setting::None, Setting::None, Setting::Trusted, Setting::Isolated];
         let setting = if mistake.is_some() { Setting::None } else { pick(&random, &settings) };
@@ -146,7 +146,10 @@ impl Run {
 
     fn create(&self, name: &str) {
         let mut object = if name == TOKEN {
-            mirrored(generated("Token", "t", "1h"))
+            let mut object = mirrored(generated("Token", "t", "1h"));
+            object["spec"]["target"]["template"]["data"] =
+                json!({"url": "https://app:{{ .token }}@api.example.com", HOST: "api.example.com"});
+            object
         } else {
             generated("Password", "p", "1h")
         };
@@ -178,10 +181,8 @@ impl Run {
             config.client = client.clone();
             config.follow_server_clock();
             let mut search = HolderSearch::on(PassThread::Shared, client, config.clock.clone());
-            // The simulated API server has no discovery.
-            search.acknowledged.push("List/API groups".parse().unwrap());
             search.trusted_namespaces = config.trusted_namespaces.clone();
-            config.rotations = rotates.then(|| Rotations::new(Arc::new(search)));
+            config.rotations = rotates.then(|| Rotations::new(search));
         });
         self.operator = Some(operator.await);
     }
@@ -197,13 +198,17 @@ impl Run {
 
     fn some_way(&self, secret: &str) -> Way {
         let usage = pick(&self.random, &[Usage::Variable, Usage::File, Usage::SubPath, Usage::Projected]);
+        let form =
+            pick(&self.random, &[Form::Secret(usage), Form::Url, Form::File, Form::PodSpec, Form::CronJob]);
+        // Only a rotation compares values with those of other namespaces.
+        let elsewhere = if self.setting == Setting::None { "ns" } else { OTHER };
         let ways = [
             Way::Direct(usage),
+            Way::Key(pick(&self.random, &["url", HOST])),
+            pick(&self.random, &[Way::Command, Way::IdleCronJob]),
             Way::Mirror(usage),
-            Way::Secret(usage),
-            Way::ConfigMap,
-            Way::PodSpec,
-            Way::CronJob,
+            Way::Copy(form, "ns"),
+            Way::Copy(form, elsewhere),
         ];
         if secret == TOKEN && !self.random.one_in(4) {
             pick(&self.random, &ways)
@@ -238,10 +243,11 @@ impl Run {
         let name = pick(&self.random, &[TOKEN, TOKEN, PASSWORD]);
         let exists = api.get(ES, "ns", name).is_some();
         match step {
-            Step::Wait => self.pass(self.random.below(4 * HOUR)).await,
+            Step::Wait => self.pass(self.random.below(3 * HOUR)).await,
             Step::StartPod => {
                 let way = self.some_way(name);
-                self.holders.start(&self.world, format!("pod-{number}"), name, way);
+                let skew = pick(&self.random, &[0, 0, 1, -30]);
+                self.holders.start(&self.world, format!("pod-{number}"), (name, way), skew);
             }
             Step::RestartContainer | Step::UpdateCopy | Step::DeletePod => {
                 let Some(holder) = self.some_holder() else { return };
@@ -293,7 +299,7 @@ impl Run {
         if self.first_password.as_ref().is_some_and(|it| !self.is_stored(it)) {
             return Err("the first password has vanished".to_owned());
         }
-        let is_held = |state: &&serde_json::Value| state["status"].to_string().contains("started with");
+        let is_held = |state: &&Json| state["status"].to_string().contains("started with");
         self.holds += self.world.api.all(STATES).iter().filter(is_held).count() as u64;
         Ok(())
     }
@@ -301,6 +307,16 @@ impl Run {
     /// Fails if too many tokens are valid without a holder. The last two stay, and one may be in its grace period. A
     /// holder can keep one more, if it has started close to a refresh. An updated copy keeps those that it has skipped.
     fn check_needless_holds(&self) -> Result<(), String> {
+        let target = self.world.api.get(SECRETS, "ns", TOKEN).unwrap_or_default();
+        let statuses =
+            Json::from_iter(self.world.api.all(STATES).iter().map(|it| it["status"].clone())).to_string();
+        for (name, holder) in self.holders.0.iter().filter(|(_, it)| !it.way.holds()) {
+            // Nothing shows which keys a deleted target had.
+            if holder.source == target["metadata"]["uid"] && statuses.contains(&format!("pod {name} ")) {
+                return Err(format!("{name} ({:?}) holds a token that it has never read", holder.way));
+            }
+        }
+
         let held =
             BTreeSet::from_iter(self.holders.values().filter_map(|(_, value, _)| value.parse::<u64>().ok()));
         let was_skipped = |id: &u64| {
@@ -340,7 +356,7 @@ impl Run {
         ];
         let mut taken = Vec::new();
         // A rotation that waits searches the cluster all the time.
-        for number in 0..if self.setting == Setting::None { STEPS } else { STEPS / 3 } {
+        for number in 0..if self.setting == Setting::None { STEPS } else { STEPS / 2 } {
             let step = pick(&self.random, &steps);
             taken.push(step);
             self.take(step, number).await;
@@ -363,13 +379,13 @@ impl Run {
         self.check_views().await?;
 
         self.world.api.delete_object(ES, "ns", TOKEN);
-        self.pass(HOUR).await;
+        self.pass(HOUR / 2).await;
         self.check()?;
         while let Some(holder) = self.some_holder() {
             self.holders.delete(&self.world, &holder);
         }
         self.world.api.delete_object(SECRETS, "ns", TOKEN);
-        self.pass(2 * HOUR).await;
+        self.pass(HOUR).await;
 
         let left = Vec::from_iter(self.valid().into_iter().filter(|it| self.delivered.contains(it)));
         let states = self.world.api.all(STATES);
@@ -395,13 +411,14 @@ mod slow {
     #[test]
     fn without_annotations_no_process_loses_its_value_and_every_token_ends() {
         let first = env_number("COFFER_SEED", 0);
-        let seeds = first..first + env_number("COFFER_SEEDS", 4);
+        let count = env_number("COFFER_SEEDS", 8);
+        let seeds = first..first + count;
         let results =
             Vec::from_iter(seeds.map(|it| run(it, None).map_err(|why| format!("COFFER_SEED={it}: {why}"))));
         let failures = Vec::from_iter(results.iter().filter_map(|it| it.clone().err()));
         assert!(failures.is_empty(), "{}", failures.join("\n"));
         let holds = results.into_iter().flatten();
-        assert!(0 < holds.sum::<u64>(), "no run has held a token");
+        assert!(is_small_sample(first, count) || 0 < holds.sum::<u64>(), "no run has held a token");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use coffer_restart::{Action, Request};
 use coffer_runtime::api::ObjectKey;
 use coffer_trace::holders::forecast::Forecast;
 use coffer_trace::holders::searching;
-use coffer_trace::{Options, gather};
+use coffer_trace::{Options, Value, gather, locate};
 
 use super::holders::{Holder, Way};
 use super::{Run, Setting, TOKEN};
@@ -20,6 +20,7 @@ impl Run {
         let Some(current) = self.value(TOKEN) else { return Ok(()) };
         self.check_trace(&current).await?;
         self.check_restart(&current).await?;
+        self.check_locations(&current).await?;
         self.check_forecast(&current).await
     }
 
@@ -27,16 +28,28 @@ impl Run {
         Options::new(Arc::new(self.world.clock.clone()))
     }
 
-    /// Fails if a trace calls a process current that has an earlier token, or stale that has the current one.
+    /// The holders of a token, with their names.
+    fn token_holders(&self) -> impl Iterator<Item = (&String, &Holder)> {
+        self.holders.0.iter().filter(|(_, it)| it.secret == TOKEN && it.way.holds())
+    }
+
+    /// Fails if the trace of a rotation calls a process current that has an earlier token, or stale that has the current
+    /// one, or if a plain trace says nothing about a pod with an earlier token.
     async fn check_trace(&self, current: &str) -> Result<(), String> {
-        let options = searching(self.options(), TOKEN, false);
         let client = self.world.api.client("person");
-        let traces = gather::report(&client, "ns", &[TOKEN.to_owned()], &options).await.unwrap();
-        for consumer in traces.items.iter().flat_map(|it| &it.consumers) {
-            let Holder { way, value, .. } = &self.holders.0[&consumer.pod];
+        let secrets = [TOKEN.to_owned()];
+        let plain = gather::report(&client, "ns", &secrets, &self.options()).await.unwrap();
+        let thorough = searching(self.options(), TOKEN, false);
+        let thorough = gather::report(&client, "ns", &secrets, &thorough).await.unwrap();
+
+        for (name, Holder { way, value, .. }) in self.token_holders() {
             let wrong = if value == current { Verdict::Stale } else { Verdict::Current };
-            if consumer.verdict == wrong {
-                return Err(format!("the trace calls {} ({way:?}) {wrong:?}", consumer.pod));
+            if thorough.items[0].consumers.iter().any(|it| it.pod == *name && it.verdict == wrong) {
+                return Err(format!("the trace calls {name} ({way:?}) {wrong:?}"));
+            }
+            let is_stale = value != current && matches!(way, Way::Direct(_) | Way::Key(_));
+            if is_stale && plain.items[0].findings.is_empty() {
+                return Err(format!("a plain trace finds no problem with {name} ({way:?})"));
             }
         }
         Ok(())
@@ -52,7 +65,7 @@ impl Run {
         let client = self.world.api.client("person");
         let reports = coffer_restart::roll(&client, &request, &options, &mut |_| {}).await.unwrap();
 
-        for (name, Holder { secret, way, value, .. }) in &self.holders.0 {
+        for (name, Holder { way, value, .. }) in self.token_holders() {
             let mut steps = reports.items.iter().flat_map(|it| &it.workloads);
             let action = steps.find(|it| it.name == format!("Pod/{name}")).map(|it| it.action);
             let is_right = match action {
@@ -60,8 +73,27 @@ impl Run {
                 Some(Action::NotNeeded) | None => value == current,
                 Some(_) => value != current,
             };
-            if *secret == TOKEN && matches!(way, Way::Direct(_)) && !is_right {
+            if matches!(way, Way::Direct(_) | Way::Key(_)) && !is_right {
                 return Err(format!("a restart of {name} ({way:?}) is {action:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the search for a leaked value omits a copy of the current token, or a workload that will get it.
+    async fn check_locations(&self, current: &str) -> Result<(), String> {
+        let values = Value::from_file(current.as_bytes()).unwrap();
+        let found = locate(&self.world.api.client("person"), "ns", &values, &self.options()).await;
+
+        for (name, Holder { secret, way, value, copy, .. }) in &self.holders.0 {
+            let is_expected = match way {
+                Way::Copy(..) => copy.as_ref().unwrap_or(value) == current,
+                Way::Direct(_) | Way::IdleCronJob => *secret == TOKEN,
+                _ => false,
+            };
+            let mut named = found.locations.iter().flat_map(|it| it.workloads.iter().chain([&it.object]));
+            if is_expected && !named.any(|it| it.ends_with(&format!("/{name}"))) {
+                return Err(format!("the search for the value omits {name} ({way:?})"));
             }
         }
         Ok(())
@@ -76,7 +108,7 @@ impl Run {
         let forecast =
             Forecast::find(&client, &ObjectKey::new("ns", TOKEN), options, is_isolated).await.unwrap();
 
-        for (name, Holder { way, value, copy, .. }) in &self.holders.0 {
+        for (name, Holder { way, value, copy, .. }) in self.token_holders() {
             let expected = match way {
                 Way::Mirror(_) => format!("{MIRRORS}:Secret/{TOKEN}"),
                 _ => format!("/{name}"),

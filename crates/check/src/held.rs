@@ -19,6 +19,6 @@ pub(super) fn of(state: Object) -> Option<Affected> {
 }
 
 pub(super) fn evaluate(held: &[Affected]) -> Option<Finding> {
-    let message = format!("{} held, and still valid", count(held.len(), "replaced credential"));
+    let message = format!("{} held, although replaced or about to end", count(held.len(), "credential"));
     (!held.is_empty()).then(|| Finding::new(Part::Rotations, Severity::Warning, message).about(held.to_vec()))
 }

@@ -193,7 +193,7 @@ fn a_held_credential_is_a_warning_that_names_its_holder() {
     observed.held.extend(["HeldByProcess", "InUse"].map(state).into_iter().filter_map(held::of));
 
     let table = table(&observed);
-    assert!(table.contains("1 replaced credential held") && table.contains("pod web still runs"), "{table}");
+    assert!(table.contains("1 credential held") && table.contains("pod web still runs"), "{table}");
     assert_eq!(evaluate(&observed).outcome(), Outcome::Passed);
 }
 

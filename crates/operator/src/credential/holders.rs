@@ -13,7 +13,6 @@ use coffer_types::SecretBytes;
 use super::ledger::saved::keys_containing;
 use super::observe::login::Setting;
 use crate::generated::provenance::Provenance;
-use crate::generated::writer;
 
 /// The most holders of an earlier value whose names are stored in a companion or a GeneratorState.
 pub(crate) const MAX_HOLDERS: usize = 20;
@@ -64,7 +63,8 @@ pub fn cut_over_of_generated(object: &ExternalSecret, index: usize, target: &Sec
 pub fn cut_over_of_server(object: &ExternalSecret, target: &Secret, wanted: &Secret) -> Option<CutOver> {
     let setting = Setting::of(object).ok()?.filter(|it| it.is_after_delivery)?;
     let password = setting.login(&target.data).ok()?.credential.password;
-    (!password.is_empty()).then(|| cut_over(object, (target, wanted), password, !writer::has_synced(object)))
+    let is_generated = Provenance::of(target, object).is_some_and(|it| it.is_generated() && it.is_in(target));
+    (!password.is_empty()).then(|| cut_over(object, (target, wanted), password, !is_generated))
 }
 
 /// The end of `password`, as the target of `object` goes from `present` to `wanted`.

@@ -23,7 +23,7 @@ use crate::credential::act::searches::UNCOVERED;
 use crate::credential::holders;
 use crate::credential::ledger::saved::keys_containing;
 use crate::credential::observe::hand_made::replaced_login;
-use crate::credential::observe::login::{Probe, Setting};
+use crate::credential::observe::login::Probe;
 use crate::generated::writer;
 use crate::generator::Resolved;
 
@@ -126,26 +126,25 @@ impl Controller {
     }
 
     /// Checks that the target may go from `existing` to `wanted`, if its server then takes the new password from it.
+    /// `present` is the login in `existing`, if that may be tried.
     pub(super) async fn permit_delivery_to_server(
         &self,
         object: &ExternalSecret,
-        existing: &Secret,
-        wanted: &Secret,
+        (existing, wanted): (&Secret, &Secret),
+        present: Option<&Probe>,
     ) -> Result<(), End> {
-        let Some(setting) = Setting::of(object).ok().flatten() else { return Ok(()) };
-        let (Ok(present), Ok(new)) = (setting.login(&existing.data), setting.login(&wanted.data)) else {
-            return Ok(());
-        };
-        let ends_password = present.credential != new.credential && !self.has_leaked_credential(object);
-        let Some(cut_over) = holders::cut_over_of_server(object, existing, wanted).filter(|_| ends_password)
+        let [cut_over, next] = [existing, wanted].map(|it| holders::cut_over_of_server(object, it, wanted));
+        let Some(cut_over) = cut_over.filter(|it| next.is_none_or(|next| next.password != it.password))
         else {
             return Ok(());
         };
         // Nobody loses a password that does not work.
-        match setting.try_login(&present, &self.login_context(object)).await {
-            Outcome::Rejected(_) => Ok(()),
-            _ => self.await_holders(object, &cut_over).await,
+        if let Some(probe) = present
+            && let Some(Outcome::Rejected(_)) = probe.run(&self.login_context(object)).await
+        {
+            return Ok(());
         }
+        self.await_holders(object, &cut_over).await
     }
 
     /// Ends the refresh if a holder of the present password would not get a new one at once.

@@ -27,13 +27,6 @@ pub struct PodAddress {
     pub consumer_since: Option<Timestamp>,
 }
 
-impl PodAddress {
-    /// The address of a pod that does not use the rotated Secret.
-    pub fn new(address: String, pod: String, workload: String) -> Self {
-        Self { address, pod, workload, consumer_since: None }
-    }
-}
-
 /// The addresses of the live pods in the namespace of `secret`, each with its workload as
 /// [`super::HolderSearch::workloads`] lists it.
 pub(super) async fn pod_addresses(client: &Client, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
@@ -74,10 +67,11 @@ fn addresses_of(pod: &Json, secret: &str, controllers: &BTreeMap<String, String>
     let created = pod["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
     let consumer_since = created.filter(|_| reads_secret(pod, secret));
 
-    let with_address = |address: &str| {
-        let mut found = PodAddress::new(address.to_owned(), name(pod).to_owned(), workload.clone());
-        found.consumer_since = consumer_since;
-        found
+    let with_address = |address: &str| PodAddress {
+        address: address.to_owned(),
+        pod: name(pod).to_owned(),
+        workload: workload.clone(),
+        consumer_since,
     };
     items(&pod["status"]["podIPs"]).iter().filter_map(|it| it["ip"].as_str()).map(with_address).collect()
 }
@@ -110,7 +104,12 @@ mod tests {
             let pod = json!({"metadata": {"name": "web-1-x", "ownerReferences": [owner]},
                 "spec": {"hostNetwork": has_host_network}, "status": {"phase": phase, "podIPs": [{"ip": "10.0.0.7"}]}});
 
-            let expected = expected.map(|it| PodAddress::new("10.0.0.7".into(), "web-1-x".into(), it.into()));
+            let expected = expected.map(|it| PodAddress {
+                address: "10.0.0.7".into(),
+                pod: "web-1-x".into(),
+                workload: it.into(),
+                consumer_since: None,
+            });
             assert_eq!(addresses_of(&pod, "db", &controllers), Vec::from_iter(expected));
         }
     }

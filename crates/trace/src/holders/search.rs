@@ -148,6 +148,10 @@ impl Search {
         while let Some(copy) = self.known.last() {
             if let Some(finding) = self.stale_pod(copy).await {
                 let copy = HolderName::new(copy, &self.secret.namespace);
+                // The namespace can edit its record, and so name any object of another.
+                if self.options.isolation.is_some() && copy.namespace.is_some() {
+                    return Some(Holder::OfHiddenCopy(self.secret.clone()));
+                }
                 return Some(Holder::OfFormerCopy { copy, finding: printable(&finding) });
             }
             self.known.pop();

@@ -155,10 +155,10 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The replaced credential of GeneratorState {{ $labels.namespace }}/{{ $labels.name }} stays valid, because a running process or a copy may hold it. Run coffer check.
+          summary: The credential of GeneratorState {{ $labels.namespace }}/{{ $labels.name }} is replaced or about to end, but a running process or a copy may hold it. Run coffer check.
           description: |-
             Run `coffer check -n {{ $labels.namespace }}`, which names the holder, and the end of a lease.
-            Update the copy, or restart the pod. To have Coffer restart it, turn rotations on for the namespace, and annotate the ExternalSecret with `coffer.dev/retire: when-unused`.
+            Update the copy, or restart the pod. If nothing has replaced a lease, refresh it first. To have Coffer restart pods, turn rotations on for the namespace, and annotate the ExternalSecret with `coffer.dev/retire: when-unused`.
             To revoke the credential anyway, set `spec.garbageCollectionDeadline` of the GeneratorState to a past time.
             For the rule, see docs/reference/rotations.md#tokens-without-a-rotation.
       - alert: CofferLeftoverOverdue

@@ -310,7 +310,12 @@ mod tests {
     }
 
     fn pod(address: &str, name: &str, workload: &str) -> PodAddress {
-        PodAddress::new(address.to_owned(), name.to_owned(), workload.to_owned())
+        PodAddress {
+            address: address.into(),
+            pod: name.into(),
+            workload: workload.into(),
+            consumer_since: None,
+        }
     }
 
     #[test]

@@ -156,10 +156,16 @@ impl Refresh<'_> {
                     // A password that the server has yet to accept has no holder, and neither has an edit by hand.
                     let is_rotation = credential_status.reach.is_cluster()
                         && controller.shared.rotations_in(&object.key.namespace).is_some();
-                    if let Some(existing) =
-                        existing.filter(|_| is_rotation && !is_pending && why != Why::Drifted)
+                    let is_emergency =
+                        credential_status.has_leaked_values || controller.has_leaked_credential(object);
+                    if let Some(existing) = existing
+                        && is_rotation
+                        && !(is_pending || is_emergency || why == Why::Drifted)
                     {
-                        controller.permit_delivery_to_server(object, existing, &wanted.secret).await?;
+                        let present = change.present.as_ref();
+                        controller
+                            .permit_delivery_to_server(object, (existing, &wanted.secret), present)
+                            .await?;
                     }
                     is_pending = existing.is_some() || change.is_repair
                 }

@@ -93,6 +93,17 @@ async fn the_password_stays_while_a_holder_would_not_get_the_next() {
     }
 }
 
+#[tokio::test]
+async fn an_emergency_waits_for_no_holder() {
+    let site = Site::with_server("", false).await;
+    let leaked = site.services.delivered();
+    site.outside().copy = leaked.clone();
+    site.pause_workload(true);
+    site.send(&site.coverage(true), false);
+    site.pass(10).await;
+    assert_ne!(site.services.delivered(), leaked, "{}", site.message());
+}
+
 mod slow {
     use super::*;
 

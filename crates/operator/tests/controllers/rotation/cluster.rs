@@ -116,20 +116,17 @@ impl Services {
     /// search of some thirty requests would otherwise never succeed among random faults.
     pub(crate) fn search_request(&self, request: &Request) -> Fault {
         self.prepare_for(&mut self.outside.lock(), request.writes());
-        let nothing = Fault::Respond(json!({"metadata": {}, "items": []}));
         let plural = request.location.plural.as_str();
-        if plural == DEPLOYMENTS && self.mistake == Some(Mistake::OverlooksConsumers) {
-            return nothing;
+        let is_hidden = match self.mistake {
+            Some(Mistake::OverlooksConsumers) => plural == DEPLOYMENTS,
+            Some(Mistake::IgnoresPodsOfDeletedSecret) => self.delivered().is_none(),
+            Some(Mistake::TakesFailureForNobody) => self.link.faults.lock().outage == Some(SEARCH),
+            _ => false,
+        };
+        if is_hidden && [PODS, DEPLOYMENTS].contains(&plural) && request.reads_collection() {
+            return Fault::Respond(json!({"metadata": {}, "items": []}));
         }
-        if plural != PODS && !request.writes() {
-            return Fault::None;
-        }
-
-        match (self.link.call(SEARCH), self.mistake) {
-            (Fault::Reject(_), Some(Mistake::TakesFailureForNobody)) if plural == PODS => nothing,
-            (_, Some(Mistake::IgnoresPodsOfDeletedSecret)) if self.delivered().is_none() => nothing,
-            (fault, _) => fault,
-        }
+        if plural == PODS || request.writes() { self.link.call(SEARCH) } else { Fault::None }
     }
 
     fn reflect(&self) {

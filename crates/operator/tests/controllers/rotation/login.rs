@@ -139,6 +139,8 @@ async fn a_dead_predecessor_is_a_cut_over_that_waits_for_no_search() {
     for (object, running) in [(rotated(leased("24h")), 2), (leased("24h"), 1)] {
         let mut site = Site::checking(object).await;
         site.outside().leases[0].works = false;
+        // No search ends without this list.
+        site.world.api.silence("ingresses", true);
         site.rotate_and_pass(2).await;
         assert!(site.annotation(RESULT).starts_with("cut-over"));
         assert_eq!(site.outside().workloads[0].running, Some(value(running)));

@@ -311,7 +311,7 @@ mod slow {
             (Mistake::MissesSessions, 1, "while a program held it"),
             (Mistake::CountsOwnSessions, 0, "needlessly"),
             (Mistake::TakesRejectionForLogin, 5, "predecessor: the restarts are paced"),
-            (Mistake::RejectsPredecessor, 0, "predecessor: all workloads restart"),
+            (Mistake::RejectsPredecessor, 1, "predecessor: all workloads restart"),
         ] {
             let catches = |seed: &u64| {
                 run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))

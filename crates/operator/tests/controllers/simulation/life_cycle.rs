@@ -770,10 +770,10 @@ mod slow {
         // Each search starts at a seed that is known to catch its mistake.
         for (mistake, first, expected) in [
             (Mistake::TakesRejectionForLogin, 7, "1: lease"),
-            (Mistake::IgnoresPodsOfDeletedSecret, 0, "2: lease"),
+            (Mistake::IgnoresPodsOfDeletedSecret, 9, "2: lease"),
             (Mistake::TrustsRevocation, 6, "3: "),
             (Mistake::TrustsRestoredRecords, 0, "4: "),
-            (Mistake::HidesAbandonment, 2, "4: "),
+            (Mistake::HidesAbandonment, 8, "4: "),
             (Mistake::RejectsPredecessor, 0, "5: "),
             (Mistake::LosesSavedValues, 2, "6: "),
             (Mistake::LosesFailedSurveys, 30, "status: Ready although the administrator"),

@@ -153,8 +153,10 @@ impl<'a> Run<'a> {
                 self.exceptions += 1;
                 // After the whole cluster's clock has gone back, its pods seem newer than the next writes.
                 self.set_back += u64::try_from(-by).unwrap_or_default();
-                let issued = self.site.outside().leases.len();
-                self.site.outside().leaked.extend((1..=issued).filter(|_| by < 0).map(value));
+                let mut outside = self.site.outside();
+                let held = outside.workloads.iter().flat_map(|it| [it.running.clone(), it.failing.clone()]);
+                let held = Vec::from_iter(held.chain([self.site.services.delivered()]).flatten());
+                outside.leaked.extend(held.into_iter().filter(|_| by < 0));
             }
             _ => {}
         }
@@ -490,9 +492,9 @@ mod slow {
     fn planted_mistakes_are_caught() {
         // Each search starts at a seed that is known to catch its mistake.
         for (mistake, first, expected) in [
-            (Mistake::SkipsSettling, 1, "revoked while a pod"),
-            (Mistake::ForgetsEarlierValues, 13, "revoked while a copy"),
-            (Mistake::TakesFailureForNobody, 2, "revoked while a pod"),
+            (Mistake::SkipsSettling, 3, "revoked while a pod"),
+            (Mistake::ForgetsEarlierValues, 43, "revoked while a copy"),
+            (Mistake::TakesFailureForNobody, 6, "revoked while a pod"),
             (Mistake::RenewsForNoTime, 2, "was not renewed"),
             (Mistake::LosesRetirement, 0, "did not finish"),
             (Mistake::MisreadsLifetime, 0, "a loop of"),

@@ -53,9 +53,10 @@ pub(super) fn hidden_by_isolation(context: &Context<'_>) -> Found {
         let keys = entries.filter(|(_, value)| memmem::find(value.expose(), password.expose()).is_some());
         let keys = keys.map(|(key, value)| (ObjectRef::new("Key", "", key), value.len()));
         let (object, _) = keys.min_by_key(|(key, length)| (!context.acknowledged.covers(key), *length))?;
-        let usage = "its hand-made password is too short, so its copies in other namespaces cannot be found \
-                     from an isolated one; an administrator finds them with coffer trace"
-            .to_owned();
+        let usage =
+            "its hand-made password is too short or has several parts, so its copies in other namespaces \
+                     cannot be found from an isolated one; an administrator finds them with coffer trace"
+                .to_owned();
         Some(Match { object, usage, confidence: Confidence::Certain, holds: Holds::Possibly })
     }))
 }

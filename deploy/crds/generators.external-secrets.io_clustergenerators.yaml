@@ -580,7 +580,8 @@ spec:
                         - name
                         type: object
                       database:
-                        description: The application's database.
+                        description: The application's database. Required, except
+                          for Redis.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -589,10 +590,12 @@ spec:
                           for replicas that lag. At most `15m`.
                         type: string
                       engine:
-                        description: The kind of server. `mysql` includes MariaDB.
+                        description: The kind of server. `mysql` includes MariaDB,
+                          and `redis` includes Valkey.
                         enum:
                         - postgresql
                         - mysql
+                        - redis
                         type: string
                       host:
                         description: DNS name or IP address of the primary server.
@@ -607,8 +610,8 @@ spec:
                         - plain
                         type: string
                       port:
-                        description: Defaults to 5432 for PostgreSQL and to 3306 for
-                          MySQL.
+                        description: Defaults to 5432 for PostgreSQL, to 3306 for
+                          MySQL and to 6379 for Redis.
                         maximum: 65535
                         minimum: 1
                         type: integer
@@ -623,6 +626,10 @@ spec:
                       replaceWhenRejected:
                         description: Starts a rotation, at most once an hour, when
                           the server rejects the current login.
+                        type: boolean
+                      retireOriginal:
+                        description: For PostgreSQL with `role`, lets the first rotation
+                          end the role's own password, if the target has it.
                         type: boolean
                       role:
                         description: The logins are `ROLE_a`, `ROLE_b` and so on.
@@ -686,9 +693,9 @@ spec:
                             type: boolean
                         type: object
                       user:
-                        description: An existing account. On MySQL it gets a second
-                          password, and on PostgreSQL its only one is replaced. Set
-                          either this or `role`.
+                        description: An existing account. On MySQL and Redis it gets
+                          a second password, and on PostgreSQL its only one is replaced.
+                          Set either this or `role`.
                         maxLength: 128
                         minLength: 1
                         type: string
@@ -705,7 +712,6 @@ spec:
                         type: string
                     required:
                     - adminSecretRef
-                    - database
                     - engine
                     - host
                     type: object

@@ -26,6 +26,8 @@ pub enum Cause {
     NoConnection,
     /// A revocation has reached its database, where a statement has failed.
     StatementFailed,
+    /// A database server offers no TLS, which the connection requires.
+    NoTls,
     /// The caller may change nothing, and the read could issue or change a credential.
     WouldIssue,
     /// The server has failed all recent requests of the store, so the error is the same for each.

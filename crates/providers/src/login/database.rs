@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::connection_string::Protocol;
 use super::sql::{Database, Engine, Role, TlsMode};
 use super::url::{Parts, decode};
-use super::{Authentication, Check, Credential, Outcome, Parsed, SessionWatch, Sessions, Target};
+use super::{Authentication, Check, Credential, Outcome, OwnAccount, Parsed, SessionWatch, Sessions, Target};
 use crate::contract::{ProviderContext, Result, config};
 
 pub(super) const CHECK: Check = Check {
@@ -62,6 +62,11 @@ impl Target for Database {
 
     async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
         Self::try_login(self, credential, context).await
+    }
+
+    async fn account(&self, credential: &Credential, context: &ProviderContext) -> Result<OwnAccount> {
+        let query = async { self.connect(credential, Role::Application, context).await?.own_account().await };
+        self.with_deadline(context, query).await
     }
 
     async fn sessions(&self, credential: &Credential, context: &ProviderContext) -> Option<Sessions> {

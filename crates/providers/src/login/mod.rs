@@ -21,7 +21,7 @@ mod http;
 mod mysql;
 #[cfg(feature = "postgresql")]
 mod postgresql;
-mod redis;
+pub(crate) mod redis;
 pub(crate) mod settings;
 mod slots;
 pub(crate) mod sql;
@@ -83,6 +83,11 @@ pub trait Target: fmt::Display + Send + Sync {
     /// Tries once to log in with `credential`. The connection may take at most 15 seconds.
     async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome;
 
+    /// Logs in and asks the server about the account, which takes no privilege.
+    async fn account(&self, _credential: &Credential, _context: &ProviderContext) -> Result<OwnAccount> {
+        Err(config("this kind of server does not describe its accounts"))
+    }
+
     /// Logs in and counts the user's other sessions, which takes no privilege. `None` for a service without sessions.
     async fn sessions(&self, _credential: &Credential, _context: &ProviderContext) -> Option<Sessions> {
         None
@@ -96,6 +101,19 @@ pub trait Target: fmt::Display + Send + Sync {
     ) -> Result<Option<Box<dyn SessionWatch>>> {
         Ok(None)
     }
+}
+
+/// What a database server says about the account that has logged in.
+#[derive(Debug, Clone, Default)]
+pub struct OwnAccount {
+    /// Its name, which can differ from the login's, as behind a proxy.
+    pub name: String,
+    /// On MySQL, the host that distinguishes it from other accounts of that name.
+    pub host: Option<String>,
+    /// On MySQL, what it is granted on the whole database, such as `SELECT` or `ALL PRIVILEGES`.
+    pub privileges: Vec<String>,
+    /// Whether it may do anything on the server.
+    pub is_superuser: bool,
 }
 
 /// What a [`Target`] needs for a login.

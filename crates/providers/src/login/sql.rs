@@ -13,9 +13,12 @@ use futures::FutureExt as _;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::redis::RedisServer;
 use super::settings::Copied;
 use super::slots::{self, MAX_CONNECTIONS, Purpose};
-use super::{Credential, DEADLINE, Outcome, Session};
+use super::{Credential, DEADLINE, Outcome, OwnAccount, Session, Target as _};
+#[cfg(any(feature = "postgresql", feature = "mysql"))]
+use crate::contract::Cause;
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::https::escape;
 
@@ -34,6 +37,7 @@ pub(super) const TRIAL_LOGIN: &str = "coffer_test_of_rights";
 pub(crate) enum Engine {
     Postgresql,
     Mysql,
+    Redis,
 }
 
 impl Engine {
@@ -41,6 +45,7 @@ impl Engine {
         match self {
             Self::Postgresql => 5432,
             Self::Mysql => 3306,
+            Self::Redis => 6379,
         }
     }
 }
@@ -174,6 +179,9 @@ pub(crate) trait Connection: Send {
     /// Counts the sessions that others than Coffer have as `username`, or as the user that is logged in.
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64>;
 
+    /// Describes the account that is logged in.
+    async fn own_account(&mut self) -> Result<OwnAccount>;
+
     /// Prepares for [`Self::list_sessions`], and identifies the server and the user. Fails for an administrator who
     /// would not see the sessions of other users.
     async fn begin_watch(&mut self, role: Role) -> Result<Identity>;
@@ -220,6 +228,11 @@ pub(crate) trait Connection: Send {
         Err(config("on this server, a user cannot remove its own password"))
     }
 
+    /// Removes the password of `role`, in the transaction that [`Self::lock`] has begun.
+    async fn remove_password(&mut self, _role: &str) -> Result<()> {
+        Err(config("on this server, an account cannot lose its password"))
+    }
+
     fn with_two_passwords(self: Box<Self>) -> Option<Box<dyn TwoPasswords>> {
         None
     }
@@ -248,23 +261,24 @@ impl Database {
     /// The URL with which an application logs in.
     pub(crate) fn uri(&self, username: &str, password: &str) -> String {
         let query = match (self.engine, self.tls) {
-            (Engine::Postgresql, TlsMode::VerifyFull) => "sslmode=verify-full",
-            (Engine::Postgresql, TlsMode::VerifyCa) => "sslmode=verify-ca",
-            (Engine::Postgresql, TlsMode::Require) => "sslmode=require",
-            (Engine::Postgresql, TlsMode::Disable) => "sslmode=disable",
-            (Engine::Mysql, TlsMode::VerifyFull) => "ssl-mode=VERIFY_IDENTITY",
-            (Engine::Mysql, TlsMode::VerifyCa) => "ssl-mode=VERIFY_CA",
-            (Engine::Mysql, TlsMode::Require) => "ssl-mode=REQUIRED",
-            (Engine::Mysql, TlsMode::Disable) => "ssl-mode=DISABLED",
+            (Engine::Postgresql, TlsMode::VerifyFull) => "?sslmode=verify-full",
+            (Engine::Postgresql, TlsMode::VerifyCa) => "?sslmode=verify-ca",
+            (Engine::Postgresql, TlsMode::Require) => "?sslmode=require",
+            (Engine::Postgresql, TlsMode::Disable) => "?sslmode=disable",
+            (Engine::Mysql, TlsMode::VerifyFull) => "?ssl-mode=VERIFY_IDENTITY",
+            (Engine::Mysql, TlsMode::VerifyCa) => "?ssl-mode=VERIFY_CA",
+            (Engine::Mysql, TlsMode::Require) => "?ssl-mode=REQUIRED",
+            (Engine::Mysql, TlsMode::Disable) => "?ssl-mode=DISABLED",
+            (Engine::Redis, TlsMode::Require) => "?ssl_cert_reqs=none",
+            (Engine::Redis, _) => "",
         };
-        format!("{self}?{query}").replacen(
-            "://",
-            &format!("://{}:{}@", escape(username), escape(password)),
-            1,
-        )
+        format!("{self}{query}").replacen("://", &format!("://{}:{}@", escape(username), escape(password)), 1)
     }
 
     pub(crate) async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
+        if self.engine == Engine::Redis {
+            return RedisServer::of(self).try_login(credential, context).await;
+        }
         Outcome::of(self.with_deadline(context, self.connect(credential, Role::Application, context)).await)
     }
 
@@ -289,6 +303,7 @@ impl Database {
             (Engine::Mysql, addresses, role) => {
                 super::mysql::connect(self, &addresses, credential, role, &**context.clock()).await
             }
+            (Engine::Redis, ..) => Err(config("Redis takes no SQL")),
             #[cfg(not(all(feature = "postgresql", feature = "mysql")))]
             _ => Err(config("this build of Coffer has no client for this kind of database")),
         }
@@ -333,7 +348,12 @@ impl Database {
 
 impl fmt::Display for Database {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.engine == Engine::Mysql { "mysql" } else { "postgresql" };
+        let scheme = match self.engine {
+            Engine::Postgresql => "postgresql",
+            Engine::Mysql => "mysql",
+            Engine::Redis if self.tls == TlsMode::Disable => "redis",
+            Engine::Redis => "rediss",
+        };
         let (open, close) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
         write!(formatter, "{scheme}://{open}{}{close}:{}/{}", self.host, self.port, escape(&self.name))
     }
@@ -371,6 +391,13 @@ fn unsupported_response(panic: &(dyn Any + Send)) -> ProviderError {
         );
     }
     failure(&"the server's response is not supported")
+}
+
+/// The error for a server that offers no TLS.
+#[cfg(any(feature = "postgresql", feature = "mysql"))]
+pub(super) fn no_tls() -> ProviderError {
+    let why = "the server does not support TLS. Turn it on there, or set tls.mode to disable (in a URL, sslmode=disable)";
+    failure(&why).caused_by(Cause::NoTls)
 }
 
 /// Creates a retryable error. A server chooses part of the message, so it is cut to one short line.

@@ -108,6 +108,11 @@ impl GeneratorKind {
         Self { schema: schema::<Spec>, tested, ..kind }
     }
 
+    /// Replaces the parser, for a kind whose spec chooses among several generators.
+    pub(crate) fn with_parser(self, parser: fn(&Json) -> Result<Arc<dyn Generator>>) -> Self {
+        Self { parser: Arc::new(parser), ..self }
+    }
+
     pub(crate) fn with_own_identity(self, own_identity: fn(&Json) -> Option<OwnIdentity>) -> Self {
         Self { own_identity, ..self }
     }

@@ -25,13 +25,21 @@ pub(super) async fn end(spec: &Spec, login: &Credential, context: &ProviderConte
         return Err(config("the hand-made login is not the role's, or is the administrator's"));
     }
 
-    // A server that trusts the operator's address accepts any password, so a login would not show which one the role has.
-    let database = spec.database(context).await?;
-    let wrong = Credential::new(&login.username, issuing::password(context)?.into());
-    if !matches!(database.try_login(&wrong, context).await, Outcome::Rejected(_)) {
+    if !rejects_wrong_password(spec, login, context).await? {
         return Err(config("the server has not rejected a wrong password of the role"));
     }
 
+    let database = spec.database(context).await?;
     let work = async { database.connect(login, Role::Application, context).await?.end_own_password().await };
     database.with_deadline(context, work).await
+}
+
+/// A server that trusts the operator's address accepts any password, so a login would not show which one the role has.
+pub(super) async fn rejects_wrong_password(
+    spec: &Spec,
+    login: &Credential,
+    context: &ProviderContext,
+) -> Result<bool> {
+    let wrong = Credential::new(&login.username, issuing::password(context)?.into());
+    Ok(matches!(spec.database(context).await?.try_login(&wrong, context).await, Outcome::Rejected(_)))
 }

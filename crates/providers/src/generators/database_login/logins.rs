@@ -24,6 +24,9 @@ const DUE_DAYS: i64 = 7;
 /// again under that name.
 const LEAKED_REST: u64 = 20;
 const SECONDS_PER_DAY: i64 = 86_400;
+/// The ID of a password that Coffer has not set. A digest would allow guesses at the password, because a GeneratorState
+/// is not secret.
+pub(super) const ORIGINAL: &str = "original";
 
 /// Identifies one issued database credential. It is stored in the GeneratorState, so that the credential can be
 /// revoked.
@@ -63,6 +66,9 @@ pub(super) struct Mark {
     /// reused until many more logins were issued.
     #[serde(rename = "coffer.dev/leaked", default, skip_serializing_if = "Option::is_none")]
     pub(super) leaked_at: Option<u64>,
+    /// Whether pods of the namespace may still have the role's own password, which this login replaces.
+    #[serde(rename = "coffer.dev/needsOriginal", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) needs_original: bool,
 }
 
 impl Mark {
@@ -109,6 +115,12 @@ impl<'a> Logins<'a> {
             Some((mark, login.is_enabled))
         });
         marked.filter(|(mark, _)| mark.namespace == self.namespace)
+    }
+
+    /// Another namespace whose pods may still have the role's own password.
+    pub(super) fn other_that_needs_original(&self) -> Option<&str> {
+        let mut marks = self.by_name.values().filter(|it| it.is_enabled).filter_map(|it| it.mark.as_ref());
+        marks.find(|it| it.needs_original && it.namespace != self.namespace).map(|it| it.namespace.as_str())
     }
 
     pub(super) fn last_serial(&self) -> u64 {

@@ -4,10 +4,14 @@ mod hand_made;
 mod in_place;
 mod logins;
 mod passwords;
+#[cfg(feature = "redis")]
+mod redis_user;
 mod role;
+mod role_password;
 mod spec;
 mod user;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -15,7 +19,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
-use self::logins::State;
+use self::logins::{ORIGINAL, State};
 use self::spec::Spec;
 use self::user::Account;
 use super::issuing;
@@ -25,13 +29,25 @@ use crate::contract::{
     ProviderContext, ProviderError, Relation, Result, Revoke, SecretMap, Survey, Tested, Witness, config,
     parse,
 };
-use crate::login::sql::{Connection, Database, Role};
+use crate::login::sql::{Connection, Database, Engine, Role};
 use crate::login::{Credential, Outcome, SessionWatch, Sessions};
 
 pub(super) fn kind() -> GeneratorKind {
-    let details = "PostgreSQL 15 and 18, MariaDB 10.11 and MySQL 8.4.";
+    let details = "PostgreSQL 15 and 18, MariaDB 10.11, MySQL 8.4 and Redis 8.8.";
     GeneratorKind::of::<Spec>("DatabaseLogin", Tested { witness: Witness::RealServer, details })
+        .with_parser(generator)
         .with_relation(relation)
+}
+
+fn generator(spec: &Json) -> Result<Arc<dyn Generator>> {
+    let spec: Spec = parse(spec, "unable to parse spec")?;
+    match spec.engine {
+        Engine::Postgresql | Engine::Mysql => Ok(Arc::new(spec)),
+        #[cfg(feature = "redis")]
+        Engine::Redis => Ok(Arc::new(redis_user::RedisUser(spec))),
+        #[cfg(not(feature = "redis"))]
+        Engine::Redis => Err(config("this build of Coffer has no client for Redis")),
+    }
 }
 
 /// Connects as the administrator, and runs `work` within the deadline.
@@ -57,13 +73,14 @@ async fn administer<T, F: Future<Output = Result<T>>>(
 }
 
 async fn disable(spec: &Spec, state: &Json, ends_sessions: bool, context: &ProviderContext) -> Result<()> {
-    let state = parse(state, "invalid state")?;
+    let state: State = parse(state, "invalid state")?;
     let has_connected = &AtomicBool::new(false);
     let work = |server| async move {
         has_connected.store(true, Ordering::Relaxed);
         match spec.user {
             Some(ref user) if spec.has_one_slot() => in_place::release(server, user, ends_sessions).await,
             Some(_) => Account::lock(server, spec, context).await?.remove(&state, ends_sessions).await,
+            None if state.id == ORIGINAL => role_password::end(server, spec, ends_sessions, context).await,
             None => role::disable(server, spec, state, ends_sessions, context).await,
         }
     };
@@ -239,8 +256,9 @@ impl ListSessions for Spec {
         context: &ProviderContext,
     ) -> Result<Option<Box<dyn SessionWatch>>> {
         let login = |state: &Json| {
-            let State { username, .. } = parse(state, "invalid state").ok()?;
-            logins::is_login_of(self, &username).then_some(username)
+            let State { username, id, .. } = parse(state, "invalid state").ok()?;
+            let is_original = id == ORIGINAL && username == self.role;
+            (is_original || logins::is_login_of(self, &username)).then_some(username)
         };
         // A hand-made login normally has the name of the role. The sessions of two passwords of a `user` look alike.
         let user = state.map_or_else(|| Some(self.role.clone()), login);
@@ -316,7 +334,10 @@ impl Inspect for Spec {
 #[async_trait]
 impl FindOriginal for Spec {
     async fn original(&self, target: &SecretMap, context: &ProviderContext) -> Result<Option<Generated>> {
-        user::find_original(self, target, context).await
+        match self.retire_original {
+            true => role_password::find(self, target, context).await,
+            false => user::find_original(self, target, context).await,
+        }
     }
 }
 

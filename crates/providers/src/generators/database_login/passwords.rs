@@ -5,13 +5,10 @@ use coffer_types::SecretBytes;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use super::logins::State;
+use super::logins::{ORIGINAL, State};
 use crate::contract::Claim;
 use crate::login::sql::User;
 
-/// The ID of an account's password that Coffer has not set. A digest would allow guesses at the password, because a
-/// GeneratorState is not secret.
-const ORIGINAL: &str = "original";
 /// How many earlier passwords an account's mark remembers, so that a repeated revocation has the same result.
 const MAX_ENDED: usize = 8;
 

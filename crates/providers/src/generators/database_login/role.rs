@@ -17,7 +17,7 @@ use crate::login::sql::{Connection, Grant, Progress};
 /// queues its queries while its pool is full.
 const INSPECTION_DEADLINE: Duration = Duration::from_secs(3);
 
-async fn read_logins<'a>(
+pub(super) async fn read_logins<'a>(
     server: &mut dyn Connection,
     spec: &'a Spec,
     namespace: &'a str,
@@ -112,6 +112,7 @@ pub(super) async fn enable(
         due: Some(logins::due(context.clock().now())),
         is_retired: Some(false),
         leaked_at: None,
+        needs_original: last.is_some_and(|it| it.state.id == state.id && it.needs_original),
     };
     // Have the server create or enable the login. `copied` lists the PostgreSQL settings that Coffer has put on a
     // login, as opposed to those that a person made.

@@ -15,18 +15,19 @@ use crate::references::{NAME_PATTERN, SecretKeySelector};
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Spec {
-    /// The kind of server. `mysql` includes MariaDB.
+    /// The kind of server. `mysql` includes MariaDB, and `redis` includes Valkey.
     pub(super) engine: Engine,
     /// DNS name or IP address of the primary server.
     #[schemars(length(min = 1, max = 253))]
     host: String,
-    /// Defaults to 5432 for PostgreSQL and to 3306 for MySQL.
+    /// Defaults to 5432 for PostgreSQL, to 3306 for MySQL and to 6379 for Redis.
     #[schemars(range(min = 1, max = 65535))]
     port: Option<u16>,
-    /// The application's database.
+    /// The application's database. Required, except for Redis.
+    #[serde(default)]
     #[schemars(length(min = 1, max = 64))]
     pub(super) database: String,
-    /// An existing account. On MySQL it gets a second password, and on PostgreSQL its only one is replaced. Set either this or `role`.
+    /// An existing account. On MySQL and Redis it gets a second password, and on PostgreSQL its only one is replaced. Set either this or `role`.
     #[schemars(length(min = 1, max = 128))]
     pub(super) user: Option<String>,
     /// The host of that account, if several have its name.
@@ -40,6 +41,9 @@ pub(crate) struct Spec {
     #[serde(default)]
     #[schemars(length(min = 1, max = 32))]
     pub(super) privileges: Vec<String>,
+    /// For PostgreSQL with `role`, lets the first rotation end the role's own password, if the target has it.
+    #[serde(default)]
+    pub(super) retire_original: bool,
     /// How PostgreSQL is sent a new password. Defaults to `hash`. `plain` needs TLS, and the server may log it.
     #[serde(default)]
     pub(super) password_format: PasswordFormat,
@@ -106,7 +110,7 @@ impl Spec {
     fn role_length(&self) -> (usize, usize, &'static str) {
         match self.engine {
             Engine::Postgresql => (self.role.len(), 61, "bytes"),
-            Engine::Mysql => (self.role.chars().count(), 30, "characters"),
+            Engine::Mysql | Engine::Redis => (self.role.chars().count(), 30, "characters"),
         }
     }
 
@@ -197,6 +201,7 @@ impl Spec {
     /// Returns the message for the first field that conflicts with the others, if any.
     fn mistake(&self) -> Option<&'static str> {
         let is_postgresql = self.engine == Engine::Postgresql;
+        let is_redis = self.engine == Engine::Redis;
         let has_user = self.user.is_some();
         let has_privileges = !self.privileges.is_empty();
         let is_name = |text: &String| text.chars().all(|it| it.is_ascii_alphabetic() || it == ' ');
@@ -204,7 +209,21 @@ impl Spec {
         let lacks_tls = self.tls.mode == TlsMode::Disable;
 
         let rules = [
+            (is_redis && !has_user, "Redis needs user, such as default, and takes no role"),
             (has_user != self.role.is_empty(), "set either user or role"),
+            (
+                is_redis && self.has_shared_administrator(),
+                "on Redis, adminSecretRef must be in its own namespace, because the server cannot record whose a password is",
+            ),
+            (is_redis && !self.username_suffix.is_empty(), "usernameSuffix is not for Redis"),
+            (
+                is_redis && !self.database.bytes().all(|it| it.is_ascii_digit()),
+                "on Redis, database must be a number",
+            ),
+            (
+                self.retire_original && (has_user || !is_postgresql),
+                "retireOriginal is only for PostgreSQL with role; the original password of a user always ends",
+            ),
             (
                 self.has_one_slot() && self.has_shared_administrator(),
                 "on PostgreSQL, user needs an adminSecretRef in its own namespace, because two namespaces would replace each other's password; set role instead",
@@ -218,9 +237,9 @@ impl Spec {
                     && self.user.as_ref().is_some_and(|it| 63 < it.len() || it.contains('\0')),
                 "user must have at most 63 bytes and no NUL character",
             ),
-            (is_postgresql && self.user_host.is_some(), "userHost is only for MySQL"),
+            (self.engine != Engine::Mysql && self.user_host.is_some(), "userHost is only for MySQL"),
             (!has_user && self.user_host.is_some(), "userHost needs user"),
-            (self.database.is_empty(), "database must not be empty"),
+            (self.database.is_empty() && !is_redis, "database must not be empty"),
             (
                 has_privileges && is_postgresql,
                 "privileges is only for MySQL; on PostgreSQL, grant them to the role",

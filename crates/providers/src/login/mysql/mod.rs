@@ -4,6 +4,7 @@
 //! So each statement runs in the database that it belongs to, and none assumes that an account exists or is absent.
 //! The exception is MySQL's definer of a view, for which no statement can create the account only where it is missing.
 
+mod account;
 mod sessions;
 mod unshared;
 mod user;
@@ -19,13 +20,13 @@ use coffer_types::time::Clock;
 use data_encoding::HEXUPPER;
 use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Error, OptsBuilder, SslOpts};
+use mysql_async::{Conn, DriverError, Error, OptsBuilder, SslOpts};
 
 use super::sql::{
     Account, Connection, Database, Grant, Identity, Progress, RESPONSE_LIMIT, Role, TRIAL_LOGIN, TlsMode,
-    TwoPasswords, failure,
+    TwoPasswords, failure, no_tls,
 };
-use super::{Credential, Session};
+use super::{Credential, OwnAccount, Session};
 use crate::contract::{ProviderError, Result, config};
 
 const DATABASE_DENIED: u16 = 1044;
@@ -141,6 +142,9 @@ async fn log_in(
 /// Describes a failed login by its code. The server's own message is not used: it has the user name, which comes
 /// from a Secret.
 fn login_error(error: Error) -> ProviderError {
+    if matches!(error, Error::Driver(DriverError::NoClientSslFlagFromServer)) {
+        return no_tls();
+    }
     let Some(code) = code(&error) else { return failure(&error) };
     let why = match code {
         1045 | 1698 => "the user or password is wrong",
@@ -316,6 +320,10 @@ impl Mysql {
 impl Connection for Mysql {
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64> {
         self.count_sessions(username).await
+    }
+
+    async fn own_account(&mut self) -> Result<OwnAccount> {
+        self.describe_account().await
     }
 
     async fn begin_watch(&mut self, role: Role) -> Result<Identity> {

@@ -29,9 +29,9 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::settings::copy::copy;
 use super::sql::{
     Account, Connection, Database, Grant, Identity, OnePassword, PasswordFormat, Progress, RESPONSE_LIMIT,
-    Role, TRIAL_LOGIN, TlsMode, failure,
+    Role, TRIAL_LOGIN, TlsMode, failure, no_tls,
 };
-use super::{Credential, Session};
+use super::{Credential, OwnAccount, Session};
 use crate::contract::{ProviderError, Result, config};
 
 /// The statement that restricts the search path. Without it, the owner of a database could have its own functions
@@ -113,6 +113,10 @@ pub(super) async fn connect(
 /// Describes a failed login by its SQLSTATE. The server's own message is not used: it has the user name, which
 /// comes from a Secret.
 fn login_error(error: Error) -> ProviderError {
+    // The client has no type for this error.
+    if error.source().is_some_and(|it| it.to_string() == "server does not support TLS") {
+        return no_tls();
+    }
     let Some(code) = error.code().map(|it| it.code()) else { return statement_error(error) };
     let why = match code {
         "28P01" => "the user or password is wrong",
@@ -332,6 +336,13 @@ impl Connection for Postgresql {
 
     /// Identifies the server and the user before sessions are watched. It needs no privilege, because every user sees
     /// the process ID, the user and the application of every session.
+    async fn own_account(&mut self) -> Result<OwnAccount> {
+        let row = self.run("SELECT rolname, rolsuper FROM pg_roles WHERE rolname = session_user").await?;
+        let [name, is_superuser] =
+            <[String; 2]>::try_from(row).map_err(|_| failure(&"the server did not describe the user"))?;
+        Ok(OwnAccount { name, is_superuser: is_superuser == "t", ..OwnAccount::default() })
+    }
+
     async fn begin_watch(&mut self, _: Role) -> Result<Identity> {
         let row = self.run("SELECT extract(epoch FROM pg_postmaster_start_time()), session_user").await?;
         let [server, user] = row.try_into().map_err(|_| failure(&"the server did not identify itself"))?;
@@ -458,6 +469,10 @@ impl Connection for Postgresql {
             "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = {name} AND pid <> pg_backend_pid()"
         );
         self.run(&query).await.map(drop)
+    }
+
+    async fn remove_password(&mut self, role: &str) -> Result<()> {
+        self.run(&format!("ALTER ROLE {} PASSWORD NULL", escape_identifier(role))).await.map(drop)
     }
 
     async fn end_own_password(&mut self) -> Result<()> {

@@ -1,5 +1,7 @@
-//! The login check of Redis and Valkey.
+//! The login check of Redis and Valkey, and the connection that changes their passwords.
 
+#[cfg(feature = "redis")]
+mod acl;
 #[cfg(feature = "redis")]
 mod client;
 
@@ -8,8 +10,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
+#[cfg(feature = "redis")]
+pub(crate) use self::client::Session;
 use super::connection_string::Protocol;
-use super::sql::{TlsMode, checked_host};
+use super::sql::{Database, TlsMode, checked_host};
 use super::url::Parts;
 use super::{Authentication, Check, Credential, Outcome, Parsed, Target};
 use crate::contract::{ProviderContext, Result, config};
@@ -20,11 +24,17 @@ pub(super) const CHECK: Check = Check {
 };
 
 #[derive(Clone)]
-struct RedisServer {
+pub(crate) struct RedisServer {
     host: String,
     port: u16,
     tls: TlsMode,
     authority: Option<Vec<u8>>,
+}
+
+impl RedisServer {
+    pub(crate) fn of(Database { host, port, tls, authority, .. }: &Database) -> Self {
+        Self { host: host.clone(), port: *port, tls: *tls, authority: authority.clone() }
+    }
 }
 
 impl fmt::Display for RedisServer {

@@ -30,6 +30,11 @@ impl Controller {
         next: &NextGeneration,
     ) -> Option<Hold> {
         let target = stored.target.as_ref()?;
+        // An emergency does not wait for that.
+        let hold = self.exempt_redis_servers(object, spec, target).await;
+        if hold.is_some() && !self.has_leaked_credential(object) {
+            return hold;
+        }
         if self.has_leaked_credential(object) || machine::has_reason(&object.status, REJECTED) {
             return None;
         }

@@ -59,6 +59,7 @@ mod pending;
 pub(crate) mod produce;
 mod recheck;
 mod reconcile;
+mod redis_server;
 mod refresh;
 pub(crate) mod refusal;
 mod release;

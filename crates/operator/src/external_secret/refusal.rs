@@ -64,6 +64,10 @@ pub(crate) enum Hold {
     /// The workload `first` reads a login's password but not its user name, and so do the `others`.
     #[error("{first}{}. To let it log in, {}", likewise(.others), .first.remedy())]
     PasswordOnly { first: Box<PasswordOnly>, others: Vec<String> },
+    #[error(
+        "a rotation could restart the Redis server, because its workload cannot be found or annotated: {0}"
+    )]
+    RedisRestart(String),
 }
 
 /// Who else manages a target, and would write it again.
@@ -90,7 +94,7 @@ impl Refusal {
             Self::Held(Hold::Rival { .. } | Hold::Forbidden(_) | Hold::ExistingValue(_)) => Ending::Guarded,
             Self::Held(Hold::UntriedSource(_)) => Ending::FetchFailed,
             Self::Held(Hold::Opaque(_) | Hold::AwaitsRestore(_) | Hold::Undone) => Ending::Held,
-            Self::Held(Hold::PasswordOnly { .. }) => Ending::ConsumerWouldFail,
+            Self::Held(Hold::PasswordOnly { .. } | Hold::RedisRestart(_)) => Ending::ConsumerWouldFail,
         }
     }
 }

@@ -5,10 +5,14 @@
 
 use coffer_model::Object;
 use coffer_model::annotations::login::CHECK;
-use coffer_providers::reliance;
+use coffer_providers::{login, reliance};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ObjectKey, Resource};
 
+use super::setting::Login;
 use crate::context::view::View;
+use crate::credential::ledger::saved::Saved;
+use crate::generator;
 
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 
@@ -44,6 +48,32 @@ pub(crate) async fn objection(
         "{CHECK} names {cause}; name a Service with a selector as NAME.{namespace}.svc, or have the host added to \
          --login-check-hosts"
     ))
+}
+
+/// Whether a `DatabaseLogin` of `object` logs in at `host`, and that is no local address of the operator.
+pub(super) async fn has_generator_for(view: &View, object: &ExternalSecret, host: &str) -> bool {
+    let Ok(spec) = object.spec.as_deref() else { return false };
+    let generators = generator::resolve_all(view, object, spec).await.unwrap_or_default();
+    let logins = generators.values().flatten().filter(|it| it.kind() == "DatabaseLogin");
+    let mut hosts = logins.filter_map(|it| it.spec()["host"].as_str());
+    !reliance::is_local(host) && hosts.any(|it| it.eq_ignore_ascii_case(host))
+}
+
+/// Whether a generator of `object` has issued `checked` for the same host and port. That server knows it already.
+pub(super) async fn is_generated(view: &View, object: &ExternalSecret, checked: &Login) -> bool {
+    if !has_generator_for(view, object, &checked.target.host()).await {
+        return false;
+    }
+    let address = |target: &dyn login::Target| target.to_string().split('/').nth(2).map(str::to_lowercase);
+    let saved = Saved::all(&view.api, &object.key.namespace).await.unwrap_or_default();
+    let urls = saved.values().filter_map(|it| str::from_utf8(it.values.get("uri")?.expose()).ok());
+    urls.filter_map(|url| login::parse(url).ok()).any(|(target, issued)| {
+        let has_login = issued.is_some_and(|it| {
+            it.password == checked.credential.password
+                && ["", &it.username].contains(&&*checked.credential.username)
+        });
+        has_login && address(&*target) == address(&*checked.target)
+    })
 }
 
 fn selects_pods(service: &Object) -> bool {

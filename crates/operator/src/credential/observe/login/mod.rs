@@ -54,10 +54,11 @@ impl<'a> LoginContext<'a> {
 
     /// Fails if the namespace is isolated and may not check `target`. For another namespace, this only notes that
     /// isolation would forbid the check.
-    async fn admit(&self, target: &dyn Target) -> Result<(), ProviderError> {
+    async fn admit(&self, login: &Login) -> Result<(), ProviderError> {
         let namespace = &self.object.key.namespace;
         let is_isolated = self.view.is_isolated(namespace);
-        match hosts::objection(self.view, namespace, &target.host(), is_isolated).await {
+        match hosts::objection(self.view, namespace, &login.target.host(), is_isolated).await {
+            Some(_) if hosts::is_generated(self.view, self.object, login).await => {}
             Some(why) if is_isolated => {
                 return Err(ProviderError::config(format!("the namespace is isolated, and {why}")));
             }
@@ -74,7 +75,9 @@ pub(crate) async fn rehearse(view: &View, object: &ExternalSecret) {
     // The rehearsal of the target reports a failure of this read.
     let secret = view.api.get::<Secret>(&SECRETS, &object.target()).await.ok().flatten();
     let Ok((target, _)) = setting.server(&secret.map(|it| it.data).unwrap_or_default()) else { return };
-    if let Some(why) = hosts::objection(view, &object.key.namespace, &target.host(), true).await {
+    if let Some(why) = hosts::objection(view, &object.key.namespace, &target.host(), true).await
+        && !hosts::has_generator_for(view, object, &target.host()).await
+    {
         view.note_reliance(&object.reference(), why);
     }
 }
@@ -168,7 +171,7 @@ impl Setting {
         login: &Login,
         context: &LoginContext<'_>,
     ) -> Result<Arc<dyn Target>, ProviderError> {
-        context.admit(&*login.target).await?;
+        context.admit(login).await?;
         let context = &context.provider;
         let pem = match &self.authority {
             None => return Ok(login.target.clone()),

@@ -5,11 +5,13 @@
 
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::secret::Secret;
+use coffer_providers::contract::Relation;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
 
 use super::Run;
 use super::error::Error;
+use crate::credential::ledger::record::Record;
 use crate::credential::ledger::{self, Edit};
 use crate::generator::Resolved;
 
@@ -24,8 +26,16 @@ impl Run {
 
         let target = ObjectKey::new(&self.owner.namespace, name);
         let Some(target) = self.shared.api.get::<Secret>(&SECRETS, &target).await? else { return Ok(()) };
-        if Credentials::all(&target.metadata).any(|it| it.entries.contains_key(key)) {
-            return Ok(());
+        // Another ExternalSecret can merge the credential of another account into the same target.
+        let entries = Credentials::all(&target.metadata).filter_map(|mut it| it.entries.remove(key));
+        for entry in Vec::from_iter(entries) {
+            let state = ObjectKey::new(&self.owner.namespace, &entry.state);
+            let state = if entry.state.is_empty() { None } else { ledger::get(&self.shared, &state).await? };
+            let of_other = state.filter(|it| Record::of(it).owner_uid() != self.owner.uid);
+            let issuer = of_other.and_then(|it| Resolved::recorded(&self.shared, &it.spec["resource"]));
+            if issuer.is_none_or(|it| it.relation(resolved) != Relation::Unrelated) {
+                return Ok(());
+            }
         }
 
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);

@@ -743,6 +743,10 @@ spec:
             port: ready
           periodSeconds: 5
           timeoutSeconds: 5
+        resources:
+          requests:
+            cpu: 25m
+            memory: 64Mi
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:
@@ -813,6 +817,10 @@ spec:
             port: live
           periodSeconds: 5
           timeoutSeconds: 5
+        resources:
+          requests:
+            cpu: 100m
+            memory: 128Mi
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:
@@ -890,6 +898,10 @@ spec:
             port: ready
           periodSeconds: 5
           timeoutSeconds: 5
+        resources:
+          requests:
+            cpu: 25m
+            memory: 64Mi
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:

@@ -330,6 +330,7 @@ networkPolicy: &networkPolicy
   # Without `ingress`, the container's ports are open. `egress` is required, except for the webhook: list DNS, the API
   # server, the stores and the servers of login checks, or set it to [] if another policy allows them.
   enabled: false
+# While this is empty, the operator requests 100m and 128Mi, and each other component 25m and 64Mi. None has a limit.
 resources: {}
 # Flags without their dashes, such as {concurrent-total: 64, refuse-foreign-keys: true}.
 extraArgs: {}

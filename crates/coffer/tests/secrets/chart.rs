@@ -47,6 +47,25 @@ fn the_values_for_each_platform_take_effect() {
 }
 
 #[test]
+fn each_pod_requests_cpu_and_memory_unless_its_values_have_resources() {
+    let resources = |objects: &[Value], name: &str| {
+        find(objects, "Deployment", name)["spec"]["template"]["spec"]["containers"][0]["resources"].clone()
+    };
+    let objects = render("--set=monitor.create=true,restarter.create=true");
+    assert_eq!(resources(&objects, "coffer"), json!({"requests": {"cpu": "100m", "memory": "128Mi"}}));
+    for name in ["coffer-webhook", "coffer-cert-controller", "coffer-monitor", "coffer-restarter"] {
+        assert_eq!(
+            resources(&objects, name),
+            json!({"requests": {"cpu": "25m", "memory": "64Mi"}}),
+            "{name}"
+        );
+    }
+
+    let limited = render("--set=resources.limits.memory=96Mi");
+    assert_eq!(resources(&limited, "coffer"), json!({"limits": {"memory": "96Mi"}}));
+}
+
+#[test]
 fn the_operator_gets_the_reference_table() {
     let objects =
         render("--set=rotations.namespaces={shop},rotations.referenceTable.skip[0].group=example.com");

@@ -4,6 +4,7 @@ A component's pod. The component also has:
   flags    a dict of flags; empty strings are left out
   ports    a dict of the container's ports besides `metrics`
   probes   a dict of the container's probes
+  requests  optional; the container's requests, unless the values have resources
   lifecycle  optional; the container's hooks
   container, sidecars  optional; the container's name, and more containers
   env, mounts  optional; a mount has a `name`, a `path`, a volume `source`, and may be `writable`
@@ -84,9 +85,8 @@ lifecycle: {{ toJson . }}
 {{- with concat (.env | default list) ($v.extraEnv | default list) }}
 env: {{ toJson . }}
 {{- end }}
-{{- with $v.resources }}
-resources: {{ toJson . }}
-{{- end }}
+{{- /* Any value replaces these, because a default request above a given limit would make the pod invalid. */}}
+resources: {{ $v.resources | default (dict "requests" (.requests | default (dict "cpu" "25m" "memory" "64Mi"))) | toJson }}
 {{- with include "coffer.securityContext" (list . $v.securityContext) | fromYaml }}
 securityContext: {{ toJson . }}
 {{- end }}

@@ -1,6 +1,7 @@
 {{- include "coffer.resolveNulls" . -}}
 {{- $v := .Values -}}
 {{- $c := dict "root" . "values" (omit $v) "suffix" "" "container" "external-secrets" "command" (list "operator") -}}
+{{- $_ := set $c "requests" (dict "cpu" "100m" "memory" "128Mi") -}}
 {{- $scope := $v.scopedNamespace | default ($v.scopedRBAC | ternary .Release.Namespace "") -}}
 {{- $lease := $v.leaderElectionID | default (include "coffer.name" (list $c "-controller")) -}}
 {{- $extra := $v.extraArgs | default dict -}}

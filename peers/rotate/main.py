@@ -33,11 +33,14 @@ import passwords
 import pools
 import previews
 import recipes
+import redis_login
 import roles
 import runbooks
+import setup_guards
 import shared_administrator
 import status
 import tutorial
+import whole_cluster
 from case import Case
 from databases import SERVERS
 from servers import Postgres, import_image
@@ -68,8 +71,15 @@ CLUSTER_WIDE: dict[str, Callable[[Path], None]] = {
     "shared-administrator": shared_administrator.run,
     "isolation": partial(loopback.run, "isolation.py"),
 }
+# These set up every Secret of the cluster, so they come before the parts that leave Secrets behind.
+WHOLE_CLUSTER: dict[str, Callable[[Postgres, Path], None]] = {
+    "setup-guards": setup_guards.run,
+    "setup": whole_cluster.run,
+    "setup-scale": lambda _, logs: setup_guards.many_secrets(logs),
+}
 NAMESPACED: dict[str, Callable[[Path], None]] = {
     "recipes": recipes.run,
+    "redis-login": redis_login.run,
     "runbooks": runbooks.run,
     "contract": partial(loopback.run, "contract.py"),
     "accounts": accounts.run,
@@ -89,7 +99,7 @@ def name(scenario: Scenario) -> str:
 def main(rotations: str, *selection: str) -> None:
     excludes = selection[0] == "--except"
     named = set(selection[1:] if excludes else selection)
-    known = {"tutorial", "databases", "pools", *SERVERS, *PARTS, *CLUSTER_WIDE, *NAMESPACED}
+    known = {"tutorial", "databases", "pools", *SERVERS, *PARTS, *WHOLE_CLUSTER, *CLUSTER_WIDE, *NAMESPACED}
     known |= {name(it) for part in PARTS.values() for it in part}
     if unknown := named - known:
         sys.exit(f"unknown part {', '.join(unknown)}; choose from {', '.join(sorted(known))}")
@@ -106,7 +116,7 @@ def main(rotations: str, *selection: str) -> None:
         try:
             step()
             print(f"finished: {case} in {time.monotonic() - started:.0f} s", flush=True)
-        except (AssertionError, LookupError, OSError, ValueError, subprocess.SubprocessError):
+        except AssertionError, LookupError, OSError, ValueError, subprocess.SubprocessError:
             print(f"FAILED: {case}: {traceback.format_exc()}", flush=True)
             failed.append(case)
 
@@ -122,6 +132,8 @@ def main(rotations: str, *selection: str) -> None:
         # It starts with an empty cluster.
         run("tutorial", "tutorial", partial(tutorial.run, postgres, logs))
         roles.install_crds()
+        for part, run_whole_cluster in WHOLE_CLUSTER.items():
+            run(part, part, partial(run_whole_cluster, postgres, logs / part))
         # Their operators would also take the namespaces of later parts.
         for part, run_cluster_wide in CLUSTER_WIDE.items():
             run(part, part, partial(run_cluster_wide, logs / part))

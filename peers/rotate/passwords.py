@@ -339,7 +339,7 @@ def redis(case: Case) -> None:
     # With this record, the same password would count as restored, and stay.
     case.kubectl("delete", "secret/cache.generated")
     case.create("v1", "Secret", "cache", stringData={"password": earlier})
-    apply(case, coffer(case, "setup", "secret/cache").stdout)
+    apply(case, coffer(case, "setup", "secret/cache").stdout.replace("keep-for: 24h", "keep-for: 1s"))
     take_over(case, "cache")
     until("the clients", lambda: clients_log_in(case))
     case.check("the passwords after the takeover", (redis_accepts(earlier), works()), (False, True))

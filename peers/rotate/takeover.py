@@ -50,9 +50,8 @@ class Application(Team):
 
     def create_administrator(self, advice: str) -> None:
         """Runs the printed statements, under a name that no other case has."""
-        other_server = "-- MariaDB" if self.server.name == "mysql" else "-- MySQL"
-        lines = [it for it in re.findall(r"^ +((?:CREATE|GRANT) .*)", advice, re.MULTILINE) if other_server not in it]
-        statements = "\n".join(lines).replace(self.server.quote("coffer"), f"{self.role}_admin")
+        lines = re.findall(r"^ +((?:CREATE|GRANT|/\*).*)", advice, re.MULTILINE)
+        statements = re.sub(r'[`"]coffer_\w+[`"]', f"{self.role}_admin", "\n".join(lines))
         self.server.query(statements.replace("'...'", "'of the administrator'"))
         login = {"username": f"{self.role}_admin", "password": "of the administrator"}
         self.create("Secret", "db-admin", stringData=login)
@@ -136,7 +135,7 @@ def fixed_name(api: str, server: Server) -> None:
         spec = {"replicas": 0, "selector": {"matchLabels": {"app": "web"}}, "template": template({"value": team.role})}
         team.create("Deployment", "web", spec=spec)
         # On MySQL, the name changes only with `role`.
-        flags = ["--role"] if server.engine == "mysql" else []
+        flags = ["--role", "--privileges=ALL"] if server.engine == "mysql" else []
         manifests, advice = team.set_up("secret/db", *flags, code=1)
         assert "Deployment/web (container web) reads the password" in advice, advice
 
@@ -160,7 +159,9 @@ def undo_of_takeover(api: str, server: Server) -> None:
             team.create("Secret", "db", stringData=values)
             address = [f"--host={server.host}", f"--port={server.port}", f"--database={team.role}"]
             flags = [f"--engine={server.engine}", "--tls-mode=require", *address]
-            manifests, advice = team.set_up("secret/db", *flags, *(["--role"] if server.engine == "mysql" else []))
+            manifests, advice = team.set_up(
+                "secret/db", *flags, *(["--role", "--privileges=ALL"] if server.engine == "mysql" else [])
+            )
             team.create_administrator(advice)
             # The copy keeps the takeover unfinished.
             team.create("Secret", "copy", stringData=values)
@@ -183,7 +184,9 @@ def leaked_hand_made(api: str, server: Server) -> None:
     """An emergency long after a takeover ends the hand-made password of a PostgreSQL role, and fails for any other."""
     with Application(api, server, "leaked") as team:
         team.create("Secret", "db", stringData=team.values())
-        manifests, advice = team.set_up("secret/db", *(["--role"] if server.engine == "mysql" else []))
+        manifests, advice = team.set_up(
+            "secret/db", *(["--role", "--privileges=ALL"] if server.engine == "mysql" else [])
+        )
         team.create_administrator(advice)
         team.apply(manifests.replace("keep-for: 24h", "keep-for: 1s"))
         team.rotate("--status", "--after-generation=1", "--wait")

@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, Maker, Setup};
 use crate::peers::install;
 
 /// The parts and cases that need further peers.
-const PEERS: [(&str, &[&str]); 15] = [
+const PEERS: [(&str, &[&str]); 17] = [
     ("access-keys", &["moto", "weed"]),
     ("accounts", &["mysqld"]),
     ("applications", &["mysqld", "node-drivers", "postgres-18", "python-drivers"]),
@@ -22,12 +22,14 @@ const PEERS: [(&str, &[&str]); 15] = [
     ("postgres-18", &["pgbouncer", "postgres-18"]),
     ("recipes", &["gitea", "meilisearch", "rabbitmq-server"]),
     ("redis", &["redis-server"]),
+    ("redis-login", &["redis-server"]),
+    ("setup", &["redis-server"]),
 ];
 
 /// The parts mostly wait, so the whole suite runs on several clusters at once: one for each of these groups, and one
 /// for all other parts.
 const GROUPS: [&[&str]; 2] = [
-    &["databases", "pools"],
+    &["databases", "pools", "redis-login", "setup", "setup-guards", "setup-scale"],
     &["access-keys", "accounts", "applications", "contract", "drivers", "hosted", "recipes", "runbooks"],
 ];
 

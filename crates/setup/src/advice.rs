@@ -1,28 +1,28 @@
 //! The text for standard error: what the manifests do, and what a person has to do first. Pure.
 
+use std::collections::BTreeSet;
+
 use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_model::annotations::rotation::ACKNOWLEDGED_HOLDERS;
-use coffer_providers::login::guesses::guesses;
 use coffer_resolver::managed::LAST_APPLIED;
 use coffer_trace::Searchable;
 use coffer_types::terminal::{printable, quote};
 use serde_json::json;
 
+use crate::administrator::Administrator;
 use crate::application::Application;
 use crate::choices::TlsMode;
 use crate::engine::Engine;
 use crate::findings::{DatabaseServer, Findings};
-use crate::generator::authority;
+use crate::generator::{account_name, authority};
 use crate::login::Login;
 use crate::method::Method;
 use crate::owner::{self, Owner};
+use crate::plan::{Part, Plan};
 use crate::proposal::{Credential, Destination, Edit, GRACE, INTERVAL, PREFIX, Proposal};
 use crate::statements::{administrator_statements, ending_statement};
 use crate::templates::NAME_KEY;
 
-/// The user name that the advice proposes for the database account with which Coffer manages the logins, unless that
-/// account's Secret has one.
-const ADMINISTRATOR: &str = "coffer";
 /// How many other holders the advice names.
 const MAX_HOLDERS: usize = 10;
 
@@ -31,8 +31,6 @@ const MAX_HOLDERS: usize = 10;
 #[derive(Default)]
 pub struct Surroundings {
     pub has_admin_secret: bool,
-    /// The user name in the administrator's Secret, if that exists.
-    pub administrator: Option<String>,
     /// Whether it is certain that no running operator rotates in the namespace.
     pub lacks_operator: bool,
     /// Whether the operator isolates the namespace, or may.
@@ -45,24 +43,33 @@ pub struct Surroundings {
     pub has_no_hidden_copy: bool,
     /// What could not be checked, each with its cause.
     pub not_checked: Vec<String>,
-    /// The flags that make a suggested command select the same cluster and namespace, each preceded by a space.
-    pub scope: String,
+    /// The flags that make a suggested command select the same cluster, each preceded by a space.
+    pub connection_flags: String,
 }
 
+/// The advice for one credential. The first three fields are those of its main Secret.
 pub struct Advice<'a> {
-    pub application: &'a Application,
-    pub proposal: &'a Proposal,
-    pub findings: &'a Findings,
-    pub surroundings: &'a Surroundings,
+    application: &'a Application,
+    proposal: &'a Proposal,
+    findings: &'a Findings,
+    plan: &'a Plan,
+    surroundings: &'a Surroundings,
 }
 
 /// One bullet of the advice: a sentence, and the indented lines below it.
 type Item = Vec<String>;
 
-impl Advice<'_> {
+impl<'a> Advice<'a> {
+    pub fn new(plan: &'a Plan, surroundings: &'a Surroundings) -> Self {
+        let Part { application, proposal, findings } = &plan.parts[0];
+        Self { application, proposal, findings, plan, surroundings }
+    }
+
     pub fn text(&self) -> String {
         let mut paragraphs = vec![self.price(), self.summary()];
         paragraphs.push(section("These workloads have to change first:", self.problems()));
+        let remaining = self.plan.remaining.iter().map(|it| vec![it.clone()]).collect();
+        paragraphs.push(section("These have the password too, and get no new one:", remaining));
         paragraphs.push(section("Before you apply the manifests:", self.preparations()));
         paragraphs.push(section("Also note:", self.remarks()));
         paragraphs.push(self.afterwards());
@@ -94,17 +101,6 @@ impl Advice<'_> {
                 named(not_awaited)
             )]);
         }
-        if *is_isolated
-            && not_awaited.is_empty()
-            && !has_no_hidden_copy
-            && self.proposal.method() == Some(Method::ServerReadsSecret)
-        {
-            items.push(vec![
-                "You may not search other namespaces, and a copy there loses its login when the server gets the new password. \
-                 Have an administrator run this command before you apply the manifests."
-                    .to_owned(),
-            ]);
-        }
         let waits = |searchable| {
             searchable == Searchable::Nowhere || searchable != Searchable::Always && !has_no_hidden_copy
         };
@@ -131,11 +127,12 @@ impl Advice<'_> {
 
     /// What the method costs, if it is not that of two logins.
     fn price(&self) -> Vec<String> {
-        let Some((login @ Login { user, .. }, method)) = self.login() else { return Vec::new() };
+        let Some((login, method)) = self.login() else { return Vec::new() };
+        let user = account_name(login);
         let outage = "Logins with the old password fail from then until the pods have restarted, which they all do at once.".to_owned();
         let mut lines = match method {
             Method::Role => return Vec::new(),
-            Method::SecondPassword if self.has_recognizable_password(login) => vec![
+            Method::SecondPassword if self.proposal.recognizes_password(self.application) => vec![
                 format!("The account {user} keeps its name and its grants, but Coffer will revoke its present password."),
                 format!("It cannot see who still logs in with an old password, so each stays valid for at least {GRACE}."),
             ],
@@ -194,6 +191,7 @@ impl Advice<'_> {
         if !self.findings.following.is_empty() {
             lines.push(format!("Workloads that get each new login: {}", self.findings.following.join(", ")));
         }
+        lines.extend(self.other_places());
         lines
     }
 
@@ -220,6 +218,12 @@ impl Advice<'_> {
             vec![format!("{pod} belongs to no workload, so nothing would restart it with the new password. Run it in a Deployment.")]
         }));
         items.extend(self.findings.servers.iter().map(|it| self.server_problem(it)));
+        for Part { application, findings, .. } in &self.plan.parts[1..] {
+            let namespace = application.namespace();
+            items.extend(
+                findings.problems().into_iter().map(|it| vec![format!("In namespace {namespace}, {it}.")]),
+            );
+        }
         items
     }
 
@@ -246,9 +250,19 @@ impl Advice<'_> {
         items.extend(self.hidden_copies());
         if let Some((login, _)) = self.login().filter(|_| self.application.administered.is_empty())
             && let Some(("ConfigMap", name)) = login.tls.and_then(|mode| authority(self.application, mode))
+            && !self.is_shared()
         {
             let create = format!("create configmap {} --from-file=ca.crt=...", quote(&name));
             items.push(vec!["Store the certificate of the server's CA:".to_owned(), self.kubectl(&create)]);
+        }
+        let namespaces = self.plan.parts.iter().map(|it| it.application.namespace());
+        let shared =
+            self.plan.administrators.iter().filter(|it| it.is_shared).map(|it| it.namespace.as_str());
+        let others =
+            BTreeSet::from_iter(namespaces.chain(shared).filter(|it| *it != self.application.namespace()));
+        if !others.is_empty() {
+            let names = Vec::from_iter(others).join(", ");
+            items.push(vec![format!("Let the operator rotate in these namespaces too: {names}")]);
         }
         if self.surroundings.lacks_operator {
             items.push(vec![format!(
@@ -331,26 +345,50 @@ impl Advice<'_> {
                  Keep a second administrator, or copy the Secret to a store with a PushSecret.",
                 self.target()
             );
-            return Vec::from_iter(self.proposal.changes_itself().then(|| vec![second_way]));
+            // A Redis server takes any password from the Secret when it starts.
+            let is_redis = self.login().is_some_and(|(it, _)| it.engine == Engine::Redis);
+            return Vec::from_iter((self.proposal.changes_itself() && !is_redis).then(|| vec![second_way]));
         };
 
-        let (account, values) = match &self.proposal.credential {
-            Credential::Login(login, method) => (
-                administrator_statements(login, *method, self.surroundings.administrator.as_deref().unwrap_or(ADMINISTRATOR)),
-                format!("--from-literal=username={ADMINISTRATOR} --from-literal=password=..."),
-            ),
-            Credential::AccessKey(key) => (
+        let (account, values, home) = match (&self.proposal.credential, self.plan.administrators.first()) {
+            (Credential::AccessKey(key), _) => (
                 vec![
                     format!("Unless it exists, create a user with an access key and these permissions on the user {}:", key.user),
                     "iam:ListAccessKeys iam:CreateAccessKey iam:UpdateAccessKey iam:DeleteAccessKey iam:GetAccessKeyLastUsed".to_owned(),
                 ],
                 "--from-literal=id=... --from-literal=secret=...".to_owned(),
+                self.application.namespace(),
             ),
+            (Credential::Login(..), Some(Administrator { engine, account, namespace, .. })) => {
+                let grants = self.plan.administrators.iter().flat_map(|it| it.grants.iter().cloned()).collect();
+                let heading = "Unless it exists, create the account with which Coffer manages the logins:".to_owned();
+                (
+                    [vec![heading], administrator_statements(*engine, account, &grants)].concat(),
+                    format!("--from-literal=username={account} --from-literal=password=..."),
+                    namespace.as_str(),
+                )
+            }
+            (Credential::Login(..), None) => return Vec::new(),
         };
-        let create = self.kubectl(&format!("create secret generic {} {values}", quote(admin_secret)));
-        let store =
-            (!self.surroundings.has_admin_secret).then(|| vec!["Store that login:".to_owned(), create]);
-        [account].into_iter().chain(store).collect()
+        let flags = &self.surroundings.connection_flags;
+        let create = format!(
+            "kubectl{flags} -n {} create secret generic {} {values}",
+            quote(home),
+            quote(admin_secret)
+        );
+        let annotation = self.plan.administrators.first().and_then(Administrator::annotation);
+        let annotate = annotation.map(|it| format!("kubectl{flags} -n {} {it}", quote(home)));
+        let store = ["Store that login:".to_owned(), create].into_iter().chain(annotate).collect();
+        [account].into_iter().chain((!self.surroundings.has_admin_secret).then_some(store)).collect()
+    }
+
+    /// What the other places of the credential get.
+    fn other_places(&self) -> Vec<String> {
+        let describe = |Part { application, proposal, .. }: &Part| {
+            let how = if proposal.has_generator() { "gets logins of its own" } else { "follows as a copy" };
+            format!("Secret {}/{} has the login too, and {how}.", application.namespace(), application.name())
+        };
+        self.plan.parts[1..].iter().map(describe).collect()
     }
 
     /// The command that creates the Secret `name` with these `fields` of the present one, in jq's syntax.
@@ -379,6 +417,15 @@ impl Advice<'_> {
                     remarks.push(
                         "Coffer will verify the server's certificate. For a private CA, add tls.caProvider to the \
                          DatabaseLogin; for a server without TLS, add --tls-mode disable."
+                            .to_owned(),
+                    );
+                }
+                if self.proposal.admin_secret.is_some()
+                    && !self.is_shared()
+                    && self.proposal.method() != Some(Method::InPlace)
+                {
+                    remarks.push(
+                        "This namespace can read the administrator's Secret. With --server HOST, only the operator's can."
                             .to_owned(),
                     );
                 }
@@ -450,7 +497,7 @@ impl Advice<'_> {
 
     fn afterwards(&self) -> Vec<String> {
         let name = self.proposal.name();
-        let scope = &self.surroundings.scope;
+        let scope = self.scope();
         let mut lines = match &self.proposal.destination {
             Destination::Beside(target) => vec![
                 format!(
@@ -477,6 +524,10 @@ impl Advice<'_> {
         let setup = |secret: &str| format!("    coffer setup{scope} {}", quote(&format!("secret/{secret}")));
         match &self.application.owner {
             _ if method != Method::Role || self.seems_superuser() => {}
+            _ if self.proposal.ended_login().is_some() => lines.push(format!(
+                "The present password of {user} ends {GRACE} after its last holder has moved. Give programs outside the \
+                 cluster another account first."
+            )),
             Owner::CloudNativePg(_) => lines.extend([
                 format!("The present password of {user} stays valid, because CloudNativePG keeps setting it. To rotate it too:"),
                 format!("{} --in-place", setup(self.application.name())),
@@ -489,7 +540,7 @@ impl Advice<'_> {
                 format!("    {}", ending_statement(login.engine, user)),
             ]),
         }
-        if let Some(admin_secret) = &self.proposal.admin_secret {
+        if let Some(admin_secret) = self.proposal.admin_secret.as_ref().filter(|_| !self.is_shared()) {
             lines.extend(["To rotate the administrator's password too:".to_owned(), setup(admin_secret)]);
         }
         lines
@@ -500,18 +551,22 @@ impl Advice<'_> {
         self.login().is_some_and(|(login, _)| ["postgres", "root"].contains(&login.user.as_str()))
     }
 
-    /// Whether the generator will find the account's present password in the Secret.
-    fn has_recognizable_password(&self, login: &Login) -> bool {
-        let tried = guesses(&login.user, &self.application.secret.data);
-        tried.iter().any(|it| it.credential.password.expose() == login.password.as_bytes())
-    }
-
     fn target(&self) -> &str {
         self.proposal.destination.target(self.application)
     }
 
     fn kubectl(&self, arguments: &str) -> String {
-        format!("kubectl{} {arguments}", self.surroundings.scope)
+        format!("kubectl{} {arguments}", self.scope())
+    }
+
+    /// The flags that make a suggested command select the same cluster and namespace, each preceded by a space.
+    fn scope(&self) -> String {
+        format!("{} -n {}", self.surroundings.connection_flags, quote(self.application.namespace()))
+    }
+
+    /// Whether the administrator's Secret is in the operator's namespace.
+    fn is_shared(&self) -> bool {
+        self.plan.administrators.iter().any(|it| it.is_shared)
     }
 }
 

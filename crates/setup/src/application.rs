@@ -1,29 +1,23 @@
-//! What the cluster has about one Secret. It is read once, and every decision is a pure function of it.
+//! One Secret, with the objects of its namespace that write or read it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use coffer_inventory::target::Target;
 use coffer_model::Labels;
-use coffer_model::eso::generator::OWN_GROUP;
+use coffer_model::annotations::rotation::RETIRE;
+use coffer_model::json::{items, string};
 use coffer_model::secret::Secret;
-use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::login_keys::{Consumer, Container, Variable};
-use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
-use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
-use coffer_runtime::pages::Pages;
-use coffer_types::user_error::UserError;
-use kube::Client;
+use coffer_resolver::managed::LAST_APPLIED;
 use serde_json::Value as Json;
 
+use crate::access_key::AccessKey;
+use crate::choices::Choices;
 use crate::engine::Engine;
+use crate::generator::{ACCESS_KEY, DATABASE_LOGIN};
 use crate::owner::Owner;
 use crate::server::server_port;
-
-const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
-const CLUSTERS: Resource = Resource::namespaced("postgresql.cnpg.io", "v1", "clusters", "Cluster");
-const ROLES: Resource = Resource::namespaced("postgresql.cnpg.io", "v1", "databaseroles", "DatabaseRole");
-const DATABASE_LOGINS: Resource =
-    Resource::namespaced(OWN_GROUP, "v1alpha1", "databaselogins", "DatabaseLogin");
+use crate::snapshot::pod_template;
 
 /// A Secret, and the objects in its namespace that write or read it.
 pub struct Application {
@@ -33,7 +27,7 @@ pub struct Application {
     pub(super) administered: Vec<Json>,
     /// The manifest of the ExternalSecret that writes the Secret.
     pub(super) external_secret: Option<Json>,
-    /// The names of all ExternalSecrets and DatabaseLogins of the namespace.
+    /// The names of the ExternalSecrets and DatabaseLogins that start with the Secret's.
     pub(super) taken_names: BTreeSet<String>,
     /// The workloads and pods that read the Secret.
     pub consumers: Vec<Consumer>,
@@ -42,101 +36,62 @@ pub struct Application {
     /// The data of the ConfigMaps from which the consumers take variables.
     pub(super) config_maps: BTreeMap<String, Labels>,
     /// The specs of the namespace's Services, by name.
-    pub(super) services: BTreeMap<String, Json>,
-    /// The labels of the pods of each workload, by `KIND/NAME`.
-    pod_labels: BTreeMap<String, Json>,
-}
-
-/// Why an [`Application`] cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The list of ExternalSecrets has failed.
-    #[error(transparent)]
-    ExternalSecrets(kube::Error),
-    /// The request for the Secret has failed.
-    #[error(transparent)]
-    Secret(ApiError),
-    /// The target does not name one existing Secret.
-    #[error(transparent)]
-    Target(#[from] UserError),
+    pub(super) services: Arc<BTreeMap<String, Json>>,
+    /// The manifests of the consumers, by `KIND/NAME`.
+    pub(super) manifests: BTreeMap<String, Json>,
 }
 
 impl Application {
-    /// Reads the Secret of `target` and what uses it, in the client's default namespace.
-    pub async fn read(client: &Client, target: &Target) -> Result<Self, ReadError> {
-        let api = Api::new(client.clone());
-        let namespace = client.default_namespace();
-
-        // Without the CRD, there is no ExternalSecret.
-        let all = match list(client, &EXTERNAL_SECRETS).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
-            result => result.map_err(ReadError::ExternalSecrets)?,
-        };
-        let (name, external_secret) = select(&all, target, namespace)?;
-
-        let key = ObjectKey::new(namespace, name);
-        let secret = api.get::<Secret>(&SECRETS, &key).await.map_err(ReadError::Secret)?;
-        let secret = secret.ok_or_else(|| {
-            UserError::unreachable(format!("Secret {key} does not exist"))
-                .next("select another namespace with -n")
-        })?;
-
-        let mut application = Self::of(secret);
-        application.external_secret = external_secret.cloned();
-        application.taken_names = all.iter().filter_map(name_of).collect();
-        match coffer_inventory::workload::listing::workloads(client, namespace).await {
-            Ok(workloads) => application.select_consumers(&workloads),
-            Err(error) => application.unlisted = Some(error.message),
-        }
-
-        // These only save the user some flags, so a denied request is no failure.
-        let services = list(client, &SERVICES).await.unwrap_or_default();
-        application.services =
-            services.iter().filter_map(|it| Some((name_of(it)?, it["spec"].clone()))).collect();
-        let clusters = list(client, &CLUSTERS).await.unwrap_or_default();
-        let roles = list(client, &ROLES).await.unwrap_or_default();
-        application.owner = Owner::of(&application.secret, &clusters, &roles);
-        let mut generators = list(client, &DATABASE_LOGINS).await.unwrap_or_default();
-        application.taken_names.extend(generators.iter().filter_map(name_of));
-        generators.retain(|it| it["spec"]["adminSecretRef"]["name"] == application.name());
-        application.administered = generators;
-        for name in application.config_map_names() {
-            if let Ok(Some(mut found)) =
-                api.get::<Json>(&CONFIG_MAPS, &ObjectKey::new(namespace, &name)).await
-            {
-                application
-                    .config_maps
-                    .insert(name, serde_json::from_value(found["data"].take()).unwrap_or_default());
-            }
-        }
-        Ok(application)
-    }
-
     /// Creates an application that consists only of `secret`, without an ExternalSecret or consumers.
     pub(super) fn of(secret: Secret) -> Self {
         Self {
             owner: Owner::of(&secret, &[], &[]),
             administered: Vec::new(),
-            pod_labels: BTreeMap::new(),
+            manifests: BTreeMap::new(),
             secret,
             external_secret: None,
             taken_names: BTreeSet::new(),
             consumers: Vec::new(),
             unlisted: None,
             config_maps: BTreeMap::new(),
-            services: BTreeMap::new(),
+            services: Arc::default(),
         }
     }
 
     /// Keeps the `workloads` that read any key of the Secret.
-    pub(super) fn select_consumers(&mut self, workloads: &[Json]) {
-        let keys = self.keys();
-        let reads = |it: &Consumer| it.containers().any(|it| !it.keys_read(self.name(), &keys).is_empty());
-        self.consumers = workloads.iter().filter_map(Consumer::of).filter(reads).collect();
-        let labels = |it: &Json| {
-            Some((Consumer::of(it)?.to_string(), it["spec"]["template"]["metadata"]["labels"].clone()))
-        };
-        self.pod_labels = workloads.iter().filter_map(labels).collect();
+    pub(super) fn select_consumers<'a>(&mut self, workloads: impl IntoIterator<Item = &'a Json>) {
+        for (consumer, manifest) in workloads.into_iter().filter_map(|it| Some((Consumer::of(it)?, it))) {
+            if consumer.containers().any(|it| !it.keys_read(self.name(), &self.keys()).is_empty()) {
+                self.manifests.insert(consumer.to_string(), manifest.clone());
+                self.consumers.push(consumer);
+            }
+        }
+    }
+
+    /// Notes those of the `names` that a new ExternalSecret for this Secret could otherwise get.
+    pub(super) fn take_names(&mut self, names: &BTreeSet<String>) {
+        let own = self.name().to_owned();
+        self.taken_names.extend(names.range(own.clone()..).take_while(|it| it.starts_with(&own)).cloned());
+    }
+
+    /// Whether its ExternalSecret replaces a credential by itself.
+    pub(super) fn rotates(&self) -> bool {
+        self.external_secret.iter().any(|manifest| {
+            let retires = manifest["metadata"]["annotations"][RETIRE].is_string();
+            let entries = items(&manifest["spec"]["dataFrom"]).iter();
+            let mut kinds = entries.map(|it| string(&it["sourceRef"]["generatorRef"]["kind"]));
+            kinds.any(|it| [DATABASE_LOGIN, ACCESS_KEY].contains(&it) || retires && !it.is_empty())
+        })
+    }
+
+    /// Whether `choices` mean an access key in the Secret.
+    pub(super) fn has_access_key(&self, choices: &Choices) -> bool {
+        !matches!(AccessKey::find(self, choices), Ok(None))
+    }
+
+    /// Whether somebody applies the Secret itself with kubectl.
+    pub(super) fn is_applied_from_manifest(&self) -> bool {
+        self.external_secret.is_none() && self.secret.annotation(LAST_APPLIED).is_some()
     }
 
     pub fn name(&self) -> &str {
@@ -200,12 +155,17 @@ impl Application {
     /// The name and port of the Service of the primary among those servers. One with an address is preferred to a
     /// headless one.
     pub(super) fn service_of(&self, engine: Engine, key: &str) -> Option<(&str, u16)> {
+        self.servers(engine, key).next()?;
         let port_of = |spec: &Json| {
             let selector = spec["selector"].as_object().filter(|it| !it.is_empty())?;
-            let is_selected = |labels: &Json| selector.iter().all(|(name, value)| labels[name] == *value);
+            let is_selected = |workload: &Json| {
+                selector
+                    .iter()
+                    .all(|(name, value)| pod_template(workload)["metadata"]["labels"][name] == *value)
+            };
             let mut servers = self.servers(engine, key);
             let (_, (number, name)) =
-                servers.find(|(it, _)| self.pod_labels.get(&it.to_string()).is_some_and(is_selected))?;
+                servers.find(|(it, _)| self.manifests.get(&it.to_string()).is_some_and(is_selected))?;
 
             let leads_to_server = |port: &&Json| {
                 let target = port.get("targetPort").unwrap_or(&port["port"]);
@@ -252,7 +212,7 @@ impl Application {
         self.consumers.iter().flat_map(Consumer::containers)
     }
 
-    fn config_map_names(&self) -> BTreeSet<String> {
+    pub(super) fn config_map_names(&self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for container in self.containers() {
             names.extend(container.imported_config_maps().into_iter().map(|(name, _)| name));
@@ -264,46 +224,4 @@ impl Application {
         }
         names.into_iter().filter(|it| coffer_inventory::input::is_name(it)).map(str::to_owned).collect()
     }
-}
-
-/// Returns the name of the Secret that `target` means, and the ExternalSecret among `all` that writes it, if any.
-fn select<'a>(
-    all: &'a [Json],
-    target: &Target,
-    namespace: &str,
-) -> Result<(String, Option<&'a Json>), UserError> {
-    let mut parsed = all.iter().filter_map(|manifest| Some((ExternalSecret::parse(manifest)?, manifest)));
-
-    if let Some(name) = target.external_secret() {
-        let (object, manifest) = parsed.find(|(it, _)| it.key.name == name).ok_or_else(|| {
-            UserError::unreachable(format!("ExternalSecret {namespace}/{name} does not exist"))
-                .next(format!("for a Secret that was made by hand, write secret/{name}"))
-        })?;
-        return Ok((object.target().name, Some(manifest)));
-    }
-
-    let name = target.input().map(|it| it.name).unwrap_or_default();
-    let writes =
-        |it: &ExternalSecret| it.target().name == name && it.creation() != Some(CreationPolicy::None);
-    match Vec::from_iter(parsed.filter(|(it, _)| writes(it)))[..] {
-        [] => Ok((name, None)),
-        [(_, manifest)] => Ok((name, Some(manifest))),
-        _ => Err(UserError::usage(format!("several ExternalSecrets write Secret {name}"))
-            .next("name the one that has the login, as es/NAME")),
-    }
-}
-
-async fn list(client: &Client, resource: &Resource) -> Result<Vec<Json>, kube::Error> {
-    let path = resource.path(client.default_namespace(), "", "");
-    let mut pages = Pages::new(client, format!("{path}?limit=500"));
-
-    let mut objects = Vec::new();
-    while let Some(object) = pages.next().await? {
-        objects.push(object);
-    }
-    Ok(objects)
-}
-
-fn name_of(object: &Json) -> Option<String> {
-    object["metadata"]["name"].as_str().map(str::to_owned)
 }

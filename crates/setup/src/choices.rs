@@ -7,6 +7,7 @@ use coffer_types::user_error::UserError;
 
 use crate::application::Application;
 use crate::engine::Engine;
+use crate::login::Login;
 
 /// The choices for one Secret, which are named after the flags of `coffer setup`.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +34,8 @@ pub struct Choices {
     pub role: bool,
     /// On PostgreSQL, keep the user name and replace its password; logins fail until the pods have restarted
     pub in_place: bool,
+    /// On MySQL, what two logins are granted on the database [default: what the present account has]
+    pub privileges: Vec<String>,
 }
 
 /// How the operator's connections are protected.
@@ -50,11 +53,36 @@ pub enum TlsMode {
 }
 
 impl Choices {
+    /// The same choices for the password in `key` of another Secret.
+    pub(super) fn with_key(&self, key: &str) -> Self {
+        Self { password_key: Some(key.to_owned()), keep_key: Vec::new(), ..self.clone() }
+    }
+
+    /// The same choices for another Secret, which has `login`.
+    pub(super) fn for_copy(&self, login: &Login) -> Self {
+        Self {
+            engine: Some(login.engine),
+            host: Some(login.host.clone()),
+            port: Some(login.port),
+            database: Some(login.database.clone()),
+            user: Some(login.user.clone()),
+            ..self.with_key(&login.password_key)
+        }
+    }
+
     /// Fails for a flag that names something that cannot exist, so that a typing mistake does not reach the manifests.
     pub fn check(&self, application: &Application) -> Result<(), UserError> {
         if let Some(key) = self.keep_key.iter().find(|it| !application.secret.data.contains_key(*it)) {
             let message = format!("--keep-key: Secret {} has no key {key:?}", application.name());
             return Err(UserError::usage(message).next(application.list_keys()));
+        }
+        let is_privilege =
+            |text: &String| !text.is_empty() && text.chars().all(|it| it.is_ascii_alphabetic() || it == ' ');
+        if !self.privileges.iter().all(is_privilege) {
+            return Err(UserError::usage("--privileges takes names such as SELECT,INSERT or ALL"));
+        }
+        if self.user.iter().chain(&self.database).any(|it| it.contains(char::is_control)) {
+            return Err(UserError::usage("--user and --database take no control character"));
         }
         match &self.admin_secret {
             Some(name) if !is_name(name) => {

@@ -12,6 +12,7 @@ use coffer_resolver::login_keys::{Consumer, Container, LoginKeys, Outputs, Passw
 use coffer_resolver::spec::ExternalSecret;
 
 use crate::application::Application;
+use crate::engine::Engine;
 use crate::method::Method;
 use crate::proposal::{Credential, Proposal};
 use crate::server::{restart_warning, server_port};
@@ -60,7 +61,9 @@ impl Findings {
 
         // A server can log in as its administrator, as its probes do, so it follows that password like any client.
         let engine_of_server = match &proposal.credential {
-            Credential::Login(login, _) if !proposal.changes_itself() => Some(login.engine),
+            Credential::Login(login, _) if !proposal.changes_itself() || login.engine == Engine::Redis => {
+                Some(login.engine)
+            }
             _ => None,
         };
         let ends_at_once = matches!(proposal.method(), Some(Method::InPlace | Method::ServerReadsSecret));
@@ -78,6 +81,10 @@ impl Findings {
             }
             if !servers.is_empty() && proposal.method() == Some(Method::ServerReadsSecret) {
                 findings.server_restarts.push(restart_warning(consumer));
+                continue;
+            }
+            // The operator itself exempts the Redis server behind its generator's Service.
+            if !servers.is_empty() && proposal.names_redis_service(application) {
                 continue;
             }
             if !servers.is_empty() {
@@ -105,6 +112,20 @@ impl Findings {
             }
         }
         findings
+    }
+
+    /// A sentence for each workload that has to change before the manifests are applied.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let failing = self.failing.iter().map(ToString::to_string);
+        let servers = self
+            .servers
+            .iter()
+            .map(|it| format!("{} runs the server, which each rotation would restart", it.workload));
+        let stranded = self
+            .stranded
+            .iter()
+            .map(|it| format!("{it} belongs to no workload, so nothing would restart it"));
+        failing.chain(servers).chain(stranded).collect()
     }
 
     /// Whether a workload has to change before the manifests are applied.

@@ -15,7 +15,7 @@ pub(super) const DATABASE_LOGIN: &str = "DatabaseLogin";
 pub(super) const ACCESS_KEY: &str = "AccessKey";
 
 /// A generator's manifest without its metadata.
-fn manifest(group: &str, kind: &str, spec: &Json) -> Json {
+pub(super) fn manifest(group: &str, kind: &str, spec: &Json) -> Json {
     json!({"apiVersion": format!("{group}/v1alpha1"), "kind": kind, "spec": spec})
 }
 
@@ -48,20 +48,42 @@ pub(super) fn database_login(
     method: Method,
     administrator: &Json,
 ) -> Json {
-    let mode = login.tls.unwrap_or(TlsMode::VerifyFull);
+    let is_redis = login.engine == Engine::Redis;
+    let mode = login.tls.unwrap_or(if is_redis { TlsMode::Disable } else { TlsMode::VerifyFull });
     let mut spec = json!({
         "engine": login.engine,
         "host": login.host,
         "port": login.port,
-        "database": login.database,
         "adminSecretRef": administrator,
         "tls": {"mode": mode},
     });
-    spec[if method == Method::Role { "role" } else { "user" }] = login.user.as_str().into();
+    if !is_redis {
+        spec["database"] = login.database.as_str().into();
+    }
+    spec[if method == Method::Role { "role" } else { "user" }] = account_name(login).into();
     if let Some((kind, name)) = authority(application, mode) {
         spec["tls"]["caProvider"] = json!({"type": kind, "name": name, "key": "ca.crt"});
     }
     manifest(OWN_GROUP, DATABASE_LOGIN, &spec)
+}
+
+/// The user of `login` as its server knows it.
+pub(super) fn account_name(login: &Login) -> &str {
+    if login.user.is_empty() { "default" } else { &login.user }
+}
+
+/// The URL of the database of `login` at `host`, without the login itself.
+pub(super) fn login_url(login: &Login, host: &str, mode: TlsMode) -> String {
+    let word = |value: Json| value.as_str().unwrap_or_default().to_owned();
+    let host = host.trim_matches(['[', ']']);
+    let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
+    let database = utf8_percent_encode(&login.database, NON_ALPHANUMERIC);
+    format!(
+        "{}://{open}{host}{close}:{}/{database}?sslmode={}",
+        word(json!(login.engine)),
+        login.port,
+        word(json!(mode))
+    )
 }
 
 /// The kind and the name of the object with the server's CA, if `mode` needs another one than the public roots.
@@ -82,25 +104,8 @@ pub(super) fn check_after_delivery(
     password_key: &str,
     user_key: Option<&str>,
 ) -> String {
-    let Login { host, port, .. } = login;
-    let mode = login.tls.unwrap_or(if login.engine == Engine::Redis {
-        TlsMode::Disable
-    } else {
-        TlsMode::VerifyFull
-    });
-    let url = match (login.engine, mode) {
-        (Engine::Redis, TlsMode::Disable) => format!("redis://{host}:{port}"),
-        (Engine::Redis, TlsMode::Require) => format!("rediss://{host}:{port}?ssl_cert_reqs=none"),
-        (Engine::Redis, _) => format!("rediss://{host}:{port}"),
-        _ => {
-            let database = utf8_percent_encode(&login.database, NON_ALPHANUMERIC);
-            format!(
-                "postgresql://{host}:{port}/{database}?sslmode={}",
-                json!(mode).as_str().unwrap_or_default()
-            )
-        }
-    };
-
+    let mode = login.tls.unwrap_or(TlsMode::VerifyFull);
+    let url = login_url(login, &login.host, mode);
     let mut words = vec![url, "after-delivery".to_owned(), format!("password-key={password_key}")];
     words.extend(user_key.map(|key| format!("username-key={key}")));
     words.extend(

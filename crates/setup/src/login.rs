@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_providers::login::connection_string::{
     ConnectionString, Part, is_host, normalized, resembles_connection_string, split_port,
 };
+use coffer_trace::Searchable;
 use coffer_types::user_error::UserError;
 
 use crate::application::Application;
@@ -14,6 +15,7 @@ use crate::choices::{Choices, TlsMode};
 use crate::engine::Engine;
 use crate::names::{self, Family};
 use crate::questions::{Flag, Questions};
+use crate::scope::canonical_host;
 
 /// The most bytes in a name that is taken for that of a database or a user.
 const MAX_NAME: usize = 128;
@@ -79,6 +81,61 @@ impl Login {
         }
     }
 
+    /// This login as another Secret has it in `key`. `None` if that Secret or its consumers show another server or user,
+    /// or too little to rule out chance.
+    pub(super) fn copy_in(&self, application: &Application, key: &str) -> Option<Self> {
+        let mut choices = Choices::default().with_key(key);
+        let mut questions = Questions::default();
+        Self::with_password(application, &choices, (key.to_owned(), self.password.clone()), &mut questions);
+
+        let is_url = application.texts().get(key).is_some_and(|it| *it != self.password);
+        let shows_account =
+            !questions.lacks(Flag::Host) && (self.engine == Engine::Redis || !questions.lacks(Flag::User));
+        let may_be_chance = self.searchable() == Searchable::Nowhere && !shows_account;
+        if may_be_chance || !(is_url || self.suits(application, key)) {
+            return None;
+        }
+        if questions.lacks(Flag::Host) {
+            choices.host = Some(self.host.clone());
+            choices.port = Some(self.port);
+        }
+        choices.engine = questions.lacks(Flag::Engine).then_some(self.engine);
+        choices.user = questions.lacks(Flag::User).then(|| self.user.clone());
+        choices.database = questions.lacks(Flag::Database).then(|| self.database.clone());
+        let copy = Self::find(application, &choices).ok()?;
+
+        // The clients of Redis can use any of its Services.
+        let has_own_server = application.servers(Engine::Redis, &copy.password_key).next().is_some();
+        let is_same_server = match self.engine {
+            Engine::Redis => {
+                !has_own_server && service_namespace(&copy.host) == service_namespace(&self.host)
+            }
+            _ => (canonical_host(&copy.host), copy.port) == (canonical_host(&self.host), self.port),
+        };
+        (is_same_server && (copy.engine, &copy.user) == (self.engine, &self.user)).then_some(copy)
+    }
+
+    /// Whether the names of a `key` with only a password allow that it is this login's.
+    fn suits(&self, application: &Application, key: &str) -> bool {
+        let family = Family::of(self.engine);
+        let is_own = |stem: String| {
+            stem.is_empty()
+                || family.is_in(&stem)
+                || [&self.user, &self.database].iter().any(|it| normalized(it) == stem)
+        };
+        let names = application.names_of(key);
+        let mut stems = names.iter().filter_map(|it| names::stem(it, Part::Password));
+        let is_foreign = |name: &str| family.is_foreign(name);
+        stems.any(is_own)
+            && !names.iter().any(|it| is_foreign(it))
+            && (family.is_in(key) || !is_foreign(application.name()))
+    }
+
+    /// How far the operator can search for the copies of the password.
+    pub(super) fn searchable(&self) -> Searchable {
+        Searchable::of(&self.password.clone().into())
+    }
+
     /// Works out the rest of the login. The result is valid only if this adds no question.
     fn with_password(
         application: &Application,
@@ -129,7 +186,8 @@ impl Login {
         let service = service.filter(|(name, _)| host == format!("{name}.{}.svc", application.namespace()));
         let port = choices.port.or(service.map(|(_, port)| port)).or(port);
 
-        let user = choices.user.clone().unwrap_or_else(|| match family {
+        let given_user = choices.user.clone().filter(|it| family == Family::Sql || it != "default");
+        let user = given_user.unwrap_or_else(|| match family {
             Family::Redis => {
                 clues.optional(Part::User, questions).filter(|it| it != "default").unwrap_or_default()
             }
@@ -158,6 +216,19 @@ impl Login {
 /// The password in `text`, if that is a connection string with one.
 pub(super) fn password_in(text: &str) -> Option<String> {
     ConnectionString::parse(text)?.value(Part::Password)
+}
+
+/// The key and the value of the only password in the Secret.
+pub(super) fn only_password(application: &Application, choices: &Choices) -> Option<(String, String)> {
+    let mut questions = Questions::default();
+    find_passwords(application, choices, &mut questions).ok()?.pop().filter(|_| questions.is_empty())
+}
+
+/// The namespace in a host `[POD.]SERVICE.NAMESPACE[.svc]`, or else the whole host.
+fn service_namespace(host: &str) -> String {
+    let short = canonical_host(host);
+    let is_service = short.len() < host.trim_end_matches('.').len() || short.matches('.').count() == 1;
+    short.rsplit('.').next().filter(|_| is_service).unwrap_or(&short).to_owned()
 }
 
 /// The kind of server that the password in `key` seems to be for.
@@ -376,6 +447,14 @@ impl Clues {
         let is_possible = match part {
             Part::Host => is_host(&value),
             Part::Port => value.parse::<u16>().is_ok(),
+            // A field of a connection string, or a key such as `username`, has nothing but the name.
+            Part::Database | Part::User
+                if matches!(strength, Strength::ConnectionString | Strength::Unspecific) =>
+            {
+                (1..=MAX_NAME).contains(&value.len())
+                    && !value.contains(char::is_control)
+                    && (is_plain_name(&value) || !value.contains(['=', ':', '/']))
+            }
             Part::Database | Part::User => is_plain_name(&value),
             Part::Password | Part::TlsMode => !value.is_empty(),
         };

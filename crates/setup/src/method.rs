@@ -4,7 +4,7 @@
 //! - A MySQL or MariaDB login gets a second password. `--role` creates two logins instead.
 //! - A login of CloudNativePG gets two logins in a new Secret. For the superuser, or with `--in-place`, the server
 //!   takes a new password from this Secret.
-//! - A Redis server that reads the Secret gets a new password, and is restarted. One with Sentinel is rejected.
+//! - A single Redis server that reads the Secret gets a second password. Any other is rejected.
 //! - The administrator of a `DatabaseLogin` changes its own password.
 
 use coffer_types::user_error::UserError;
@@ -14,14 +14,14 @@ use crate::choices::Choices;
 use crate::engine::Engine;
 use crate::login::Login;
 use crate::owner::Owner;
-use crate::server::is_sentinel;
+use crate::redis;
 
 /// How a rotation replaces a login.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
     /// Coffer creates two logins that take turns.
     Role,
-    /// Coffer gives a MySQL account a second password.
+    /// Coffer gives a MySQL account or a Redis user a second password.
     SecondPassword,
     /// Coffer replaces the only password of a PostgreSQL account.
     InPlace,
@@ -42,22 +42,14 @@ impl Method {
         let is_edited = application.external_secret.is_some();
 
         match (login.engine, &application.owner) {
-            (Engine::Redis, _) if choices.role || is_administrator => {
-                Err(UserError::usage("Coffer has no administrator on Redis, and creates no logins there").next("remove --role and --admin-secret"))
-            }
-            (Engine::Redis, _) if application.servers(Engine::Redis, &login.password_key).next().is_none() => {
-                Err(UserError::problem(format!("no Redis server in this namespace reads Secret {secret}, so a new password would reach none"))
-                    .next("run this command for the server's own Secret; or change the password in a store, and add a login check"))
-            }
-            (Engine::Redis, _) if application.containers_reading(&login.password_key).iter().any(is_sentinel) => {
-                Err(UserError::problem(format!("Sentinel reads Secret {secret}, and a restarted server would accept logins while it cannot reach its master"))
-                    .next("add a second password with ACL SETUSER on each server and Sentinel, and change the Secret by hand"))
+            (Engine::Redis, _) if choices.role || choices.admin_secret.as_deref().is_some_and(|it| it != secret) => {
+                Err(UserError::usage("on Redis, the user changes its own password, and Coffer creates no logins").next("remove --role and --admin-secret"))
             }
             (engine, Owner::Controller(name)) if !is_edited && (keeps_name || engine == Engine::Redis) => {
                 Err(UserError::problem(format!("{name} writes Secret {secret}, and could put the old password back"))
                     .next("give the server and its clients a Secret of your own; for a database, you can also add --role"))
             }
-            (Engine::Redis, _) => Ok(Self::ServerReadsSecret),
+            (Engine::Redis, _) => redis::require_supported(application, login).map(|()| Self::SecondPassword),
             // Two logins of the superuser would gain nothing, and CloudNativePG would undo a change on the server.
             (_, Owner::CloudNativePg(_)) if keeps_name || is_edited || login.user == "postgres" => Ok(Self::ServerReadsSecret),
             (Engine::Postgresql, _) if keeps_name => Ok(Self::InPlace),

@@ -127,3 +127,13 @@ pub(super) fn has_secret_word(name: &str) -> bool {
             || SECRET_WORDS.iter().chain(&SECRET_FORMS).any(|word| start.ends_with(word))
     })
 }
+
+/// `name` if it has at most `limit` characters, or else its start with a hash of the whole. It has to be ASCII.
+pub(super) fn bounded(name: &str, limit: usize) -> String {
+    const HASH_LENGTH: usize = 8;
+    if name.len() <= limit {
+        return name.to_owned();
+    }
+    let start = name.get(..limit - HASH_LENGTH).unwrap_or_default();
+    format!("{start}{:.HASH_LENGTH$}", coffer_model::hash::text_hash(name))
+}

@@ -22,6 +22,7 @@ const MANAGERS: [(&str, &str); 3] =
 /// The label without which CloudNativePG does not notice a change of a Secret that it has not created.
 pub(super) const RELOAD_LABEL: &str = "cnpg.io/reload";
 
+#[derive(Clone)]
 pub(super) enum Owner {
     Person,
     /// Nobody can change the Secret.
@@ -36,6 +37,7 @@ pub(super) enum Owner {
 }
 
 /// A Cluster of CloudNativePG.
+#[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) name: String,
     /// The Secret with the CA of the server's certificate.

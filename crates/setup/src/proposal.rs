@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use clap::ValueEnum as _;
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{ACKNOWLEDGED_HOLDERS, KEEP_FOR, RETIRE, WHEN_UNUSED};
+use coffer_providers::login::guesses::guesses;
 use coffer_resolver::login_keys::refers_to;
 use coffer_resolver::managed::LAST_APPLIED;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
@@ -23,20 +24,28 @@ use serde_json::{Value as Json, json};
 use crate::access_key::AccessKey;
 use crate::application::Application;
 use crate::choices::{Choices, TlsMode};
+use crate::copies::{self, Source};
 use crate::engine::Engine;
 use crate::generator::{self, ACCESS_KEY, DATABASE_LOGIN};
 use crate::login::Login;
 use crate::method::Method;
+use crate::names::bounded;
 use crate::owner::{Owner, RELOAD_LABEL, controller, tool};
+use crate::proof::Proof;
+use crate::scope::canonical_host;
+use crate::statements::ALL_PRIVILEGES;
 use crate::templates::{NAME_KEY, TemplateBuilder, Templates, literal};
 
 /// The `refreshInterval` of the proposed ExternalSecret, and so the time between two rotations.
 pub(super) const INTERVAL: &str = "168h";
-/// How long the old password of a MySQL account stays valid, because the server does not show which one a session used.
+/// How long the old password of an account stays valid, because its server does not show which one a session has used.
 pub(super) const GRACE: &str = "24h";
 /// The prefix that keeps the generator's outputs apart from the other values of an existing ExternalSecret.
 pub(super) const PREFIX: &str = "login_";
-const ESO_VERSION: &str = "external-secrets.io/v1";
+pub(super) const ESO_VERSION: &str = "external-secrets.io/v1";
+const GENERATORS_VERSION: &str = "generators.external-secrets.io/v1alpha1";
+/// The most characters in the name of an object.
+const MAX_NAME: usize = 253;
 
 /// The manifests that `coffer setup` prints, with the decisions behind them.
 pub struct Proposal {
@@ -45,8 +54,19 @@ pub struct Proposal {
     pub admin_secret: Option<String>,
     pub(super) destination: Destination,
     pub(super) templates: Templates,
-    pub generator: Json,
-    pub external_secret: Json,
+    /// The generator of the credential, in the form of a namespaced one.
+    pub(super) generator: Json,
+    pub(super) external_secret: Json,
+    origin: Origin,
+}
+
+/// From where a proposed ExternalSecret gets its credential.
+enum Origin {
+    Generator,
+    /// A ClusterGenerator of this name has the generator's spec.
+    ClusterGenerator(String),
+    /// These objects let it read another Secret, which has the generator.
+    Copy(Vec<Json>),
 }
 
 /// What a proposal rotates.
@@ -155,6 +175,10 @@ impl Proposal {
             annotation =
                 Some((CHECK, generator::check_after_delivery(application, &login, &plain_key?, user_key)));
             (generator::password(), None)
+        } else if login.engine == Engine::Redis {
+            let target = destination(application, method).target(application).to_owned();
+            let itself = json!({"name": target, "username": generator::account_name(&login), "passwordKey": plain_key?});
+            (generator::database_login(application, &login, method, &itself), None)
         } else if is_administrator {
             let target = destination(application, method).target(application).to_owned();
             let suffix = administered.and_then(|it| it["usernameSuffix"].as_str()).unwrap_or_default();
@@ -163,11 +187,14 @@ impl Proposal {
             administered.into_iter().for_each(|spec| copy_connection(spec, &mut generator["spec"]));
             (generator, None)
         } else {
-            (
-                generator::database_login(application, &login, method, &json!({"name": admin_secret})),
-                Some(admin_secret),
-            )
+            let mut generator =
+                generator::database_login(application, &login, method, &json!({"name": admin_secret}));
+            if (login.engine, method) == (Engine::Mysql, Method::Role) {
+                limit_privileges(&mut generator["spec"], &choices.privileges)?;
+            }
+            (generator, Some(admin_secret))
         };
+        let is_administrator = is_administrator || login.engine == Engine::Redis;
 
         let mut proposal =
             Self::assemble(application, Credential::Login(login, method), templates, generator, admin_secret);
@@ -211,7 +238,173 @@ impl Proposal {
         external_secret["metadata"]["annotations"][RETIRE] = WHEN_UNUSED.into();
         generator["metadata"] =
             json!({"name": external_secret["metadata"]["name"], "namespace": application.namespace()});
-        Self { credential, admin_secret, destination, templates, generator, external_secret }
+        Self {
+            credential,
+            admin_secret,
+            destination,
+            templates,
+            generator,
+            external_secret,
+            origin: Origin::Generator,
+        }
+    }
+
+    /// Builds the ExternalSecret for a Secret that has the `login` of `source` too. [`Self::read_from`] completes it.
+    pub(super) fn for_copy(
+        application: &Application,
+        login: Login,
+        method: Method,
+        source: &Self,
+    ) -> Result<Self, UserError> {
+        let existing = application.external_secret.as_ref();
+        existing.map(require_editable).transpose()?;
+        let is_refreshed = |it: &Json| {
+            let spec = ExternalSecret::parse(it).and_then(|it| it.spec.ok());
+            spec.is_some_and(|it| it.is_periodic() && !it.has_generators())
+                && it["metadata"]["annotations"][RETIRE].is_null()
+        };
+        if !existing.is_none_or(is_refreshed) {
+            return Err(UserError::problem("no rotation would refresh its ExternalSecret")
+                .next(format!("make that periodic, without a generator and without {RETIRE}")));
+        }
+
+        let prefix = if existing.is_some() { PREFIX } else { "" };
+        let changes_name = method == Method::Role;
+        let builder = TemplateBuilder { application, login: &login, changes_name, prefix, kept_keys: &[] };
+        let templates = builder.templates()?;
+        require_no_password(existing.is_some_and(|it| {
+            builder.contains_password(&edited(it, &templates, &Json::Null).0.to_string())
+        }))?;
+
+        let credential = Credential::Login(login, method);
+        let mut proposal = Self::assemble(
+            application,
+            credential,
+            templates,
+            source.generator.clone(),
+            source.admin_secret.clone(),
+        );
+        let manifest = &mut proposal.external_secret;
+        let interval = existing.and_then(|it| it["spec"]["refreshInterval"].as_str());
+        manifest["spec"]["refreshInterval"] = interval.unwrap_or(copies::INTERVAL).into();
+        // The source's rotation restarts the workloads of a copy only if that has no rotation of its own.
+        manifest["metadata"]["annotations"].as_object_mut().map(|it| it.remove(RETIRE));
+        if manifest["metadata"]["annotations"] == json!({}) {
+            manifest["metadata"].as_object_mut().map(|it| it.remove("annotations"));
+        }
+        Ok(proposal)
+    }
+
+    /// Has the ExternalSecret take its login from `source` instead of the generator.
+    pub(super) fn read_from(&mut self, source: &Source) {
+        let (read, manifests) = source.entry(self.namespace(), self.name());
+        let entry = self.entry();
+        entry["extract"] = read["extract"].clone();
+        entry["sourceRef"] = read["sourceRef"].clone();
+        self.origin = Origin::Copy(manifests);
+    }
+
+    /// Completes the generator with what its server has said. With the namespace of a shared administrator, it becomes
+    /// a ClusterGenerator.
+    pub(super) fn use_proof(&mut self, proof: &Proof, shared_in: Option<&str>) {
+        let spec = &mut self.generator["spec"];
+        if let Some(host) = proof.account.host.as_deref().filter(|_| spec["user"].is_string()) {
+            spec["userHost"] = host.into();
+        }
+        let Some(namespace) = shared_in else { return };
+
+        spec["adminSecretRef"]["namespace"] = namespace.into();
+        spec["tls"] = json!({"mode": proof.tls});
+        match &proof.authority {
+            Some(name) => {
+                spec["tls"]["caProvider"] =
+                    json!({"type": "ConfigMap", "name": name, "key": "ca.crt", "namespace": namespace})
+            }
+            // Without a CA of its own, the login has verified the name too.
+            None if proof.tls == TlsMode::VerifyCa => spec["tls"]["mode"] = json!(TlsMode::VerifyFull),
+            None => {}
+        }
+        let name = bounded(&format!("{}.{}", self.namespace(), self.name()), MAX_NAME);
+        self.entry()["sourceRef"]["generatorRef"] =
+            json!({"apiVersion": GENERATORS_VERSION, "kind": "ClusterGenerator", "name": name});
+        self.origin = Origin::ClusterGenerator(name);
+    }
+
+    /// Lets the first rotation end the password of a PostgreSQL role.
+    pub(super) fn retire_original(&mut self) {
+        self.generator["spec"]["retireOriginal"] = true.into();
+        let grace = &mut self.external_secret["metadata"]["annotations"][KEEP_FOR];
+        if grace.is_null() {
+            *grace = GRACE.into();
+        }
+    }
+
+    /// The entry of `dataFrom` with the credential.
+    fn entry(&mut self) -> &mut Json {
+        let entries = &mut self.external_secret["spec"]["dataFrom"];
+        let last = entries.as_array().map_or(0, |it| it.len() - 1);
+        &mut entries[last]
+    }
+
+    /// The objects to apply.
+    pub(super) fn manifests(&self) -> Vec<Json> {
+        let mut manifests = match &self.origin {
+            Origin::Generator => vec![self.generator.clone()],
+            Origin::ClusterGenerator(name) => vec![json!({
+                "apiVersion": GENERATORS_VERSION,
+                "kind": "ClusterGenerator",
+                "metadata": {"name": name},
+                "spec": {
+                    "kind": DATABASE_LOGIN,
+                    "conditions": [{"namespaces": [self.namespace()]}],
+                    "generator": {"databaseLoginSpec": self.generator["spec"]},
+                },
+            })],
+            Origin::Copy(manifests) => manifests.clone(),
+        };
+        manifests.push(self.external_secret.clone());
+        manifests
+    }
+
+    /// Whether it issues a credential of its own.
+    pub(super) fn has_generator(&self) -> bool {
+        !matches!(self.origin, Origin::Copy(_))
+    }
+
+    /// The prefix of the generator's outputs in its templates.
+    pub(super) fn prefix(&self) -> &'static str {
+        if matches!(self.destination, Destination::Edited(_)) { PREFIX } else { "" }
+    }
+
+    /// A key that will have only the password.
+    pub(super) fn plain_key(&self) -> Option<&str> {
+        let template = format!("{{{{ .{}password }}}}", self.prefix());
+        self.templates.by_key.iter().find(|(_, it)| **it == template).map(|(key, _)| key.as_str())
+    }
+
+    /// Whether the generator will find the account's present password in the Secret.
+    pub(super) fn recognizes_password(&self, application: &Application) -> bool {
+        let Credential::Login(login, _) = &self.credential else { return false };
+        if login.engine == Engine::Redis {
+            return login.searchable() != Searchable::Nowhere;
+        }
+        let tried = guesses(&login.user, &application.secret.data);
+        tried.iter().any(|it| it.credential.password.expose() == login.password.as_bytes())
+    }
+
+    /// Whether the generator's host is the Service of a Redis server that reads the Secret.
+    pub(super) fn names_redis_service(&self, application: &Application) -> bool {
+        let Credential::Login(login @ Login { engine: Engine::Redis, .. }, _) = &self.credential else {
+            return false;
+        };
+        let service = application.service_of(Engine::Redis, &login.password_key);
+        service.is_some_and(|(name, _)| {
+            canonical_host(&login.host) == format!("{name}.{}", application.namespace())
+        })
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.external_secret["metadata"]["namespace"].as_str().unwrap_or_default()
     }
 
     /// The name of the ExternalSecret and the generator.
@@ -225,10 +418,9 @@ impl Proposal {
 
     /// The present login, if the operator will end its password, and how far it can search for the copies of that.
     pub(super) fn ended_login(&self) -> Option<(&Login, Searchable)> {
-        let Credential::Login(login, Method::InPlace | Method::SecondPassword) = &self.credential else {
-            return None;
-        };
-        Some((login, Searchable::of(&login.password.clone().into())))
+        let Credential::Login(login, method) = &self.credential else { return None };
+        let ends = *method != Method::Role || self.generator["spec"]["retireOriginal"] == true;
+        ends.then(|| (login, login.searchable()))
     }
 
     /// Lets an isolated rotation end a password that is too short for its search of other namespaces. Call this only
@@ -238,6 +430,11 @@ impl Proposal {
             let key = format!("Key/{}", login.password_key);
             acknowledge(application, &mut self.external_secret["spec"]["target"]["template"], &[key]);
         }
+    }
+
+    /// Lets the rotations pass a `holder` that cannot be checked.
+    pub(super) fn acknowledge(&mut self, application: &Application, holder: String) {
+        acknowledge(application, &mut self.external_secret["spec"]["target"]["template"], &[holder]);
     }
 
     /// Whether the account changes its own password, so that the target has the only login that can.
@@ -266,6 +463,18 @@ fn destination(application: &Application, method: Method) -> Destination {
         Owner::Immutable | Owner::Tool(_) => Destination::Copy(name),
         Owner::Controller(_) | Owner::CloudNativePg(_) => Destination::Beside(name),
     }
+}
+
+/// Grants the logins of a MySQL role only `privileges`. Fails if those are unknown, because the default is all.
+fn limit_privileges(spec: &mut Json, privileges: &[String]) -> Result<(), UserError> {
+    if privileges.is_empty() {
+        return Err(UserError::usage("new logins must not get more than the present account, whose privileges on the database are unknown")
+            .next("add --server HOST so that this command reads them, or list them as in --privileges SELECT,INSERT"));
+    }
+    if !privileges.iter().any(|it| ["ALL", ALL_PRIVILEGES].contains(&&*it.to_ascii_uppercase())) {
+        spec["privileges"] = json!(privileges);
+    }
+    Ok(())
 }
 
 fn require_no_password(has_password: bool) -> Result<(), UserError> {
@@ -346,15 +555,16 @@ fn mark_for_cluster(application: &Application, template: &mut Json) {
 
 /// Has the `template` of a target acknowledge these `holders`, in addition to those that the Secret does.
 fn acknowledge(application: &Application, template: &mut Json, holders: &[String]) {
-    let earlier =
-        application.secret.annotation(ACKNOWLEDGED_HOLDERS).unwrap_or_default().split(',').map(str::trim);
+    let in_template = template["metadata"]["annotations"][ACKNOWLEDGED_HOLDERS].as_str().map(str::to_owned);
+    let lists = application.secret.annotation(ACKNOWLEDGED_HOLDERS).into_iter().chain(in_template.as_deref());
+    let earlier = lists.flat_map(|it| it.split(',')).map(str::trim);
     let all =
         BTreeSet::from_iter(earlier.filter(|it| !it.is_empty()).chain(holders.iter().map(String::as_str)));
     template["metadata"]["annotations"][ACKNOWLEDGED_HOLDERS] = Vec::from_iter(all).join(",").into();
 }
 
 /// The entry of `dataFrom` for the generator `name`, whose version and kind `reference` has.
-fn generator_entry(reference: &Json, name: &Json) -> Json {
+pub(super) fn generator_entry(reference: &Json, name: &Json) -> Json {
     json!({"sourceRef": {"generatorRef": {"apiVersion": reference["apiVersion"], "kind": reference["kind"], "name": name}}})
 }
 
@@ -395,9 +605,10 @@ fn require_editable(manifest: &Json) -> Result<(), UserError> {
     let problem = |why: &str| UserError::problem(format!("ExternalSecret {name} {why}"));
     let spec = object.spec.as_deref().map_err(|why| problem(&format!("is invalid: {why}")))?;
 
-    if let Some((_, generator)) =
-        spec.generators().find(|(_, it)| [DATABASE_LOGIN, ACCESS_KEY].contains(&&*it.kind))
-    {
+    let retires = object.annotations.contains_key(RETIRE);
+    let rotates =
+        |kind: &str| [DATABASE_LOGIN, ACCESS_KEY].contains(&kind) || retires && kind == "ClusterGenerator";
+    if let Some((_, generator)) = spec.generators().find(|(_, it)| rotates(&it.kind)) {
         let kind = &generator.kind;
         return Err(problem(&format!("has a generator of the kind {kind} already"))
             .next(format!("to change its settings, edit that {kind}, and run: coffer refresh es/{name}")));

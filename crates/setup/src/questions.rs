@@ -44,6 +44,11 @@ impl Questions {
         self.0.is_empty()
     }
 
+    /// Whether nothing shows what `flag` settles.
+    pub(super) fn lacks(&self, flag: Flag) -> bool {
+        self.0.get(&flag).is_some_and(Vec::is_empty)
+    }
+
     /// The error that names all flags, and no value. `keys` lists the keys of the Secret.
     pub(super) fn into_error(self, keys: &str) -> UserError {
         let unknown =
@@ -60,7 +65,7 @@ impl Questions {
         }
 
         let flags = Vec::from_iter(self.0.keys().map(|flag| flag.texts().0)).join(" ");
-        let lacks_key = self.0.get(&Flag::PasswordKey).is_some_and(Vec::is_empty);
+        let lacks_key = self.lacks(Flag::PasswordKey);
         UserError::usage(causes.join("; ")).next(if lacks_key {
             format!("add {flags}; {keys}")
         } else {

@@ -70,6 +70,10 @@ const EXAMPLES: &[(&[&str], &[Example])] = &[
                 "coffer setup secret/db --engine postgresql --host db.example.com > rotation.yaml",
             ),
             ("Keep the name of a PostgreSQL user", "coffer setup secret/db --in-place > rotation.yaml"),
+            (
+                "Write the files for the whole cluster, with no administrator in a team's namespace",
+                "coffer setup -A --server db.example.com --output-dir rotation",
+            ),
         ],
     ),
     (

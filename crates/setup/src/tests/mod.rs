@@ -9,7 +9,11 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::owner::Owner;
+use crate::places::Place;
 use crate::proposal::Destination;
+
+mod places;
+mod redis;
 
 const PASSWORD: &str = "p@ss/w:rd #1+é%";
 const ENCODED: &str = "p%40ss%2Fw%3Ard%20%231%2B%C3%A9%25";
@@ -34,6 +38,7 @@ fn flags(words: &str) -> Choices {
             "--tls-mode" => choices.tls_mode = Some(ValueEnum::from_str(&value(), false).unwrap()),
             "--password-key" => choices.password_key = Some(value()),
             "--keep-key" => choices.keep_key.push(value()),
+            "--privileges" => choices.privileges = value().split(',').map(str::to_owned).collect(),
             "--role" => choices.role = true,
             "--in-place" => choices.in_place = true,
             _ => panic!("{flag}"),
@@ -89,9 +94,20 @@ fn rendered(proposal: &Proposal, values: &[(&str, &str)]) -> Vec<(String, String
         .collect()
 }
 
-fn advice(application: &Application, proposal: &Proposal) -> String {
-    let findings = Findings::of(application, proposal, &template_engine());
-    Advice { application, proposal, findings: &findings, surroundings: &Surroundings::default() }.text()
+/// The plan for the Secret of `application`, in a cluster that has nothing else.
+fn plan(application: &Application, words: &str) -> Plan {
+    let mut own = Application::of(application.secret.clone());
+    own.select_consumers(application.manifests.values());
+    own.owner = application.owner.clone();
+    own.services = application.services.clone();
+    own.administered.clone_from(&application.administered);
+    let main = Place { application: own, login: None, choices: flags(words), proof: None };
+    let places = Places { main, copies: Vec::new(), others: Vec::new() };
+    Planner::new(&Snapshot::default(), &Scope::default(), &template_engine(), false).plan(places).unwrap()
+}
+
+fn advice(application: &Application, words: &str) -> String {
+    Advice::new(&plan(application, words), &Surroundings::default()).text()
 }
 
 #[test]
@@ -112,8 +128,8 @@ fn a_connection_string_gets_the_new_login_and_keeps_everything_else() {
     ] {
         let filled = |user: &str, password: &str| form.replace("USER", user).replace("PASSWORD", password);
         let application = application(&[("URL", &filled("shop", old)), ("other", "hunter2-hunter2")], &[]);
-        let proposal =
-            Proposal::new(&application, &flags("--role")).unwrap_or_else(|why| panic!("{form}: {why}"));
+        let proposal = Proposal::new(&application, &flags("--role --privileges ALL"))
+            .unwrap_or_else(|why| panic!("{form}: {why}"));
 
         let written = rendered(&proposal, &[("username", "shop_a"), ("password", "new")]);
         assert_eq!(written, [("URL".to_owned(), filled("shop_a", "new"))]);
@@ -121,7 +137,7 @@ fn a_connection_string_gets_the_new_login_and_keeps_everything_else() {
             "{} {} {}",
             proposal.generator,
             proposal.external_secret,
-            advice(&application, &proposal)
+            advice(&application, "--role --privileges ALL")
         );
         assert!([old, PASSWORD, "hunter2"].iter().all(|it| !printed.contains(it)), "{printed}");
     }
@@ -196,7 +212,10 @@ fn the_password_of_another_service_stays_even_if_it_is_the_same() {
         let application = application(&values, &[]);
         let proposal = Proposal::new(&application, &flags(&format!("{SERVER} {words}"))).unwrap();
 
-        assert!(advice(&application, &proposal).contains("The key MAIL_PASSWORD has the same password"));
+        assert!(
+            advice(&application, &format!("{SERVER} {words}"))
+                .contains("The key MAIL_PASSWORD has the same password")
+        );
         assert_eq!(Vec::from_iter(proposal.templates.by_key.into_keys()).join(" "), expected);
     }
 
@@ -240,7 +259,7 @@ fn the_server_is_taken_from_the_variables_of_those_who_read_the_password() {
     application
         .config_maps
         .insert("settings".to_owned(), settings.map(|(a, b)| (a.to_owned(), b.to_owned())).into());
-    application.services.insert("pg".to_owned(), json!({}));
+    Arc::make_mut(&mut application.services).insert("pg".to_owned(), json!({}));
 
     let proposal = Proposal::new(&application, &flags("")).unwrap();
     let expected = json!({"engine": "postgresql", "host": "pg.ns.svc", "port": 5432, "database": "orders",
@@ -339,7 +358,7 @@ fn listener(image: &str) -> Json {
 
 fn advice_for(workload: Json) -> String {
     let application = application(&[("password", PASSWORD)], &[workload]);
-    advice(&application, &Proposal::new(&application, &flags(SERVER)).unwrap())
+    advice(&application, SERVER)
 }
 
 #[test]
@@ -374,9 +393,9 @@ fn the_printed_annotation_keeps_the_secrets_that_are_ignored_already() {
 #[test]
 fn a_printed_grant_covers_only_the_applications_database() {
     let application = application(&[("password", PASSWORD)], &[]);
-    for words in ["", "--role"] {
-        let flags = flags(&format!("--engine mysql --host m --user shop --database my_shop% {words}"));
-        let text = advice(&application, &Proposal::new(&application, &flags).unwrap());
+    for words in ["", "--role --privileges ALL"] {
+        let text =
+            advice(&application, &format!("--engine mysql --host m --user shop --database my_shop% {words}"));
         assert!(text.contains(r" ON `my\_shop\%`.* TO ") && text.contains("partial_revokes"), "{text}");
     }
 }
@@ -421,7 +440,7 @@ fn an_account_of_mysql_keeps_its_name_and_the_advice_begins_with_the_price() {
 
     assert_eq!(proposal.generator["spec"]["user"], "shop");
     assert_eq!(proposal.external_secret["metadata"]["annotations"]["coffer.dev/keep-for"], "24h");
-    let text = advice(&application, &proposal);
+    let text = advice(&application, "");
     assert!(text.lines().next().unwrap().ends_with("will revoke its present password."), "{text}");
     assert!(text.contains("use --role") && !text.contains("will not recognize"), "{text}");
 }
@@ -436,7 +455,7 @@ fn a_secret_that_another_program_writes_gets_a_new_target() {
         let application = owned(application(&[("password", PASSWORD)], &[]), metadata, &[]);
         let proposal = Proposal::new(&application, &flags(SERVER)).unwrap();
         assert_eq!(proposal.external_secret["spec"]["target"]["name"], "db-rotating");
-        let text = advice(&application, &proposal);
+        let text = advice(&application, SERVER);
         assert!(
             text.contains(&format!("because {writer} writes it"))
                 && text.contains("Point the chart at")
@@ -565,7 +584,7 @@ fn the_secret_of_a_controller_is_neither_changed_nor_deleted() {
         assert_eq!(proposal.generator["spec"]["role"], "app");
         assert_eq!(proposal.external_secret["spec"]["target"]["name"], "db-rotating");
 
-        let text = advice(&application, &proposal);
+        let text = advice(&application, "");
         assert!(
             text.contains("Do not change or delete it") && text.contains(r#"data: (.data | {"host"})"#),
             "{text}"
@@ -610,22 +629,27 @@ fn a_redis_server_that_reads_the_secret_is_found_by_its_service() {
     let mut application = application(&values, &[server, client]);
     for (name, address) in [("a-headless", "None"), ("cache", "10.0.0.7")] {
         let spec = json!({"clusterIP": address, "selector": {"app": "cache"}, "ports": [{"port": 6379}]});
-        application.services.insert(name.to_owned(), spec);
+        Arc::make_mut(&mut application.services).insert(name.to_owned(), spec);
     }
     assert!(Proposal::new(&application, &flags("--engine redis")).is_ok());
     let proposal = Proposal::new(&application, &flags("")).unwrap();
-    let check = &proposal.external_secret["metadata"]["annotations"]["coffer.dev/check-login"];
-    assert_eq!(check, "redis://cache.ns.svc:6379 after-delivery password-key=password");
+    let itself = json!({"name": "db", "username": "default", "passwordKey": "password"});
+    let expected = json!({"engine": "redis", "host": "cache.ns.svc", "port": 6379, "user": "default",
+        "adminSecretRef": itself, "tls": {"mode": "disable"}});
+    assert_eq!(proposal.generator["spec"], expected);
     assert_eq!(
         Vec::from_iter(rendered(&proposal, &[("password", "new")]).iter().map(|it| &it.1)),
         ["redis://:new@cache:6379/1", "new"]
     );
-    let text = advice(&application, &proposal);
-    assert!(
-        text.contains("StatefulSet/cache runs the server") && text.contains("loses all its data"),
-        "{text}"
-    );
+    let text = advice(&application, "");
+    assert!(text.contains("Workloads that get each new login: Deployment/web\n"), "{text}");
     assert!(!text.contains("ignored-secrets") && !text.contains("CREATE"), "{text}");
+
+    // The operator finds the server only behind its Service.
+    assert!(
+        advice(&application, "--host 10.0.0.9")
+            .contains("annotate statefulset/cache coffer.dev/ignored-secrets=db")
+    );
 }
 
 #[test]
@@ -644,16 +668,12 @@ fn a_server_is_found_on_any_port_but_a_tool_is_not() {
         server["spec"]["template"]["metadata"] = json!({"labels": {"app": "cache"}});
         let mut application = application(&[("password", PASSWORD)], &[server]);
         let ports = json!([{"port": 9121}, {"port": 6380, "targetPort": target}]);
-        application
-            .services
+        Arc::make_mut(&mut application.services)
             .insert("cache".to_owned(), json!({"selector": {"app": "cache"}, "ports": ports}));
 
-        let check = Proposal::new(&application, &flags(""))
-            .ok()
-            .map(|it| it.external_secret["metadata"]["annotations"]["coffer.dev/check-login"].clone());
-        let expected = expected
-            .map(|it| format!("redis://cache.ns.svc:{it} after-delivery password-key=password").into());
-        assert_eq!(check, expected, "{image} {port}");
+        let found =
+            Proposal::new(&application, &flags("")).ok().map(|it| it.generator["spec"]["port"].clone());
+        assert_eq!(found, expected.map(|it: u16| json!(it)), "{image} {port}");
     }
 }
 
@@ -668,7 +688,7 @@ fn an_administrator_changes_its_own_password_at_the_server_of_its_database_login
     let itself = json!({"name": "db", "username": "coffer", "passwordKey": "password"});
     let expected = json!({"engine": "postgresql", "host": "pg", "port": 5432, "database": "shop", "user": "coffer", "adminSecretRef": itself, "tls": tls});
     assert_eq!(proposal.generator["spec"], expected);
-    assert!(advice(&application, &proposal).contains("Keep a second administrator"));
+    assert!(advice(&application, "").contains("Keep a second administrator"));
 }
 
 #[test]
@@ -701,7 +721,7 @@ fn a_revocation_is_promised_only_for_a_password_that_the_generator_finds() {
     for (key, value, is_promised) in [("URL", &*jdbc, true), ("pw", PASSWORD, false)] {
         let application = application(&[(key, value)], &[]);
         let words = format!("--engine mysql --host db --database shop --user shop --password-key {key}");
-        let text = advice(&application, &Proposal::new(&application, &flags(&words)).unwrap());
+        let text = advice(&application, &words);
         assert_eq!(
             (text.contains("will revoke"), text.contains("will not recognize")),
             (is_promised, !is_promised),
@@ -723,23 +743,17 @@ fn a_short_password_is_acknowledged_only_after_a_complete_search_without_a_copy(
         ("Short-7-word", "--role", copy(), true, ""),
     ] {
         let application = application(&[("password", password)], &[]);
-        let mut proposal = Proposal::new(&application, &flags(&format!("{SERVER} {method}"))).unwrap();
+        let mut plan = plan(&application, &format!("{SERVER} {method}"));
         let has_no_hidden_copy = is_complete && not_awaited.is_empty();
         if has_no_hidden_copy {
-            proposal.acknowledge_short_password(&application);
+            plan.parts[0].proposal.acknowledge_short_password(&application);
         }
 
         let surroundings =
             Surroundings { is_isolated: true, not_awaited, has_no_hidden_copy, ..Surroundings::default() };
-        let findings = Findings::default();
-        let advice = Advice {
-            application: &application,
-            proposal: &proposal,
-            findings: &findings,
-            surroundings: &surroundings,
-        };
+        let advice = Advice::new(&plan, &surroundings);
         let found = [
-            ("acknowledged", proposal.external_secret.to_string().contains("Key/password")),
+            ("acknowledged", plan.parts[0].proposal.external_secret.to_string().contains("Key/password")),
             ("waits", advice.text().contains("acknowledged-holders=Key/password")),
             ("loses", advice.has_loss()),
         ];

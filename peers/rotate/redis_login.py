@@ -7,6 +7,7 @@ import socketserver
 import subprocess
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -176,9 +177,30 @@ def accidents(api: str, logs: Path) -> None:
         print("passed: redis: a server with a replica gets no new password", flush=True)
 
 
+def cut_over(api: str, logs: Path) -> None:
+    with Cache(api, "cut-over", logs) as cache:
+        cache.flags = ["--login-check-interval=5s"]
+        cache.start_operator()
+        for generation in (1, 2):
+            earlier = cache.login()
+            cache.hold(earlier)
+            if generation == 1:
+                cache.take_over(cache.port)
+            else:
+                cache.refresh()
+            cache.next_login(earlier)
+            cache.restart_server()
+            cache.reports(f"the server rejects generation {generation}, so all its holders restart at once")
+            cache.send("DELETE", "Secret", "copy")
+            cache.settle()
+        print("passed: redis: a restart after the delivery is a cut-over, also in the takeover", flush=True)
+
+
 def run(logs: Path) -> None:
     with ExitStack() as stack:
         api = start_api(stack, logs / "redis-api.log")
-        accidents(api, logs)
-        for victim in ("operator", "server"):
-            kills(api, logs, victim)
+        with ThreadPoolExecutor() as pool:
+            cases = [pool.submit(it, api, logs) for it in (accidents, cut_over)]
+            cases += [pool.submit(kills, api, logs, victim) for victim in ("operator", "server")]
+            for case in cases:
+                case.result()

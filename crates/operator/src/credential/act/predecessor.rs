@@ -106,7 +106,19 @@ impl Owner<'_> {
         if !are_accepted(&self.try_generation(current, new).await) {
             return CheckResult::Nothing;
         }
-        CheckResult::of(&self.try_generation(earlier, old).await)
+        let mut outcomes = self.try_generation(earlier, old).await;
+
+        // A Redis server that restarts forgets the hand-made password too.
+        if outcomes.is_empty() {
+            let logins = self.current_logins(companion).await.unwrap_or_default();
+            for (issued, generated) in logins.iter().filter(|(it, _)| it.resolved.spec()["engine"] == "redis")
+            {
+                if let Some(login) = issued.replaced_login(generated, old, new) {
+                    outcomes.extend(issued.check(&login).await);
+                }
+            }
+        }
+        CheckResult::of(&outcomes)
     }
 
     /// Records the cut-over twice: in the target's annotation for the restarts of other controllers, and in the

@@ -3,7 +3,7 @@
 //! Restarts are paced only while the old credential works, and a server can stop accepting it at any time. One rejection
 //! can come from a replica that lags, so it takes two. The checks then end, so they lock no account.
 //!
-//! Nothing is tried during a pause, and a hand-made credential only with `coffer.dev/check-login`.
+//! Nothing is tried during a pause, and a hand-made credential only on Redis or with `coffer.dev/check-login`.
 
 use std::time::Duration;
 

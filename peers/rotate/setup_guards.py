@@ -102,7 +102,6 @@ def tenants_and_orders(postgres: Postgres, mariadb: MySQL, chart: Chart, logs: P
     print("passed: setup: no generator for another team's role or a foreign host; the same bytes twice", flush=True)
 
     def check_logins() -> None:
-        chart.revive()
         for (namespace, name), data in places.items():
             for key in data.keys() - {"TOKEN"}:
                 # A password can end between its read and the login, if the Secret has got another meanwhile.

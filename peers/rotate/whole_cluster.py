@@ -1,7 +1,7 @@
 """Takes two teams from hand-made passwords to rotating ones with `coffer setup -A`, under pods that log in.
 
-The operator runs on the node, with the account, the roles and the flags that the chart renders. Only the times in the
-written files are shortened.
+The operator runs on the node, with the account, the roles and the flags that the chart renders. Only times differ: those
+of the written files and of a rotation's steps are shorter, and the Lease is longer.
 """
 
 import base64
@@ -25,7 +25,7 @@ OPERATOR = "platform"
 TEAMS = {"shop": 6381, "billing": 6382}
 CLIENT = """trap exit TERM
 while :; do @LOGIN@ >/dev/null 2>&1 && result=ok || result=failed; echo $result >>/results/$HOSTNAME; sleep 2 & wait; done"""
-TIMES = {"refreshInterval: 168h": "refreshInterval: 4m", "refreshInterval: 720h": "refreshInterval: 4m"}
+TIMES = {"refreshInterval: 168h": "refreshInterval: 5m", "refreshInterval: 720h": "refreshInterval: 5m"}
 TIMES |= {"keep-for: 24h": "keep-for: 20s"}
 DEADLINE = 1500
 
@@ -81,6 +81,8 @@ class Chart:
         arguments = pod["spec"]["template"]["spec"]["containers"][0]["args"]
         arguments = [it for it in arguments if not it.startswith(("--metrics-addr", "--live-addr", "--loglevel"))]
         arguments += ["--metrics-addr=0", "--live-addr=0", "--loglevel=debug", "--rotation-settling-time=3s"]
+        # A process requests no CPU, and shares the machine with its API server.
+        arguments += ["--leader-election-lease-duration=180s", "--leader-election-renew-deadline=150s"]
         arguments += ["--restart-probation=2s", f"--rotation-kubelet-sync-period={SYNC}s"] if flags else []
 
         if self.process:
@@ -88,19 +90,11 @@ class Chart:
             self.process.wait()
         kubeconfig = roles.kubeconfig_of(OPERATOR, "coffer", objects)
         arguments = [it for it in arguments if flags or not it.startswith("--rotation")]
-        self.arguments = [*arguments, f"--kubeconfig={kubeconfig}"]
-        self.process = start(self.stack, self.log, COFFER, *self.arguments)
+        self.process = start(self.stack, self.log, COFFER, *arguments, f"--kubeconfig={kubeconfig}")
         self.starts += 1
         printed(self.process, self.log, "until Ctrl-C", self.starts)
         leases = f"/apis/coordination.k8s.io/v1/namespaces/{OPERATOR}/leases?labelSelector=coffer.dev/rotates"
         until("the operator's Lease", lambda: get(leases)["items"])
-
-    def revive(self) -> None:
-        """Does what the kubelet would. A process requests no CPU, and so can lose its Lease on a busy machine."""
-        if self.process and self.process.poll() is not None:
-            assert "lost its leadership" in self.log.read_text()[-500:], "the operator has ended"
-            print("the operator has lost its Lease, and starts again", flush=True)
-            self.process = start(self.stack, self.log, COFFER, *self.arguments)
 
 
 def setup(directory: Path, *flags: str, code: int = 0) -> str:
@@ -262,7 +256,6 @@ def run(postgres: Postgres, logs: Path) -> None:
         # Six logins, the second one for the role `shop`, and two administrators.
         deadline, shown = time.monotonic() + DEADLINE, ""
         while sum(count >= 2 for count in finished_rotations().values()) < 9:
-            chart.revive()
             table = kubectl("get", "rotations,externalsecrets", "-A", "-owide")
             (logs / "table").write_text(table)
             assert time.monotonic() < deadline and "failed" not in teams.logins(), table

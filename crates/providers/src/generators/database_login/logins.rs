@@ -67,7 +67,7 @@ pub(super) struct Mark {
     #[serde(rename = "coffer.dev/leaked", default, skip_serializing_if = "Option::is_none")]
     pub(super) leaked_at: Option<u64>,
     /// Whether pods of the namespace may still have the role's own password, which this login replaces.
-    #[serde(rename = "coffer.dev/needsOriginal", default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "needsOriginal", default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) needs_original: bool,
 }
 

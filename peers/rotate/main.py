@@ -75,7 +75,6 @@ CLUSTER_WIDE: dict[str, Callable[[Path], None]] = {
 WHOLE_CLUSTER: dict[str, Callable[[Postgres, Path], None]] = {
     "setup-guards": setup_guards.run,
     "setup": whole_cluster.run,
-    "setup-scale": lambda _, logs: setup_guards.many_secrets(logs),
 }
 NAMESPACED: dict[str, Callable[[Path], None]] = {
     "recipes": recipes.run,

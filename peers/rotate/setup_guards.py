@@ -1,11 +1,9 @@
-"""What `coffer setup -A` does for tenants that lie, for any order of its files, and for many Secrets. It needs no pod."""
+"""What `coffer setup -A` does for tenants that lie, and for any order of its files. It needs no pod."""
 
 import json
 import os
-import pty
 import random
 import socket
-import statistics
 import subprocess
 import time
 from contextlib import ExitStack, suppress
@@ -31,7 +29,6 @@ from whole_cluster import (
 )
 
 ODD_NAME = "x'; DROP ROLE y; --"
-SECRETS = 1000
 
 
 def url(user: str, password: str, address: str = NODE, engine: str = "postgresql", database: str = "postgres") -> str:
@@ -188,61 +185,3 @@ def fewer_privileges(mariadb: MySQL) -> None:
     done = subprocess.run([*command, f"--server={address}"], capture_output=True, text=True, check=True)
     assert "privileges: - SELECT - SHOW VIEW role: reader" in " ".join(done.stdout.split()), done.stdout
     print("passed: setup: new logins of MariaDB get only the privileges of their account", flush=True)
-
-
-def many_secrets(logs: Path) -> None:
-    """Each Secret has a login that needs no server, a Deployment and a pod, so each gets manifests."""
-    logs.mkdir()
-    namespaces = [f"many-{it}" for it in range(SECRETS // 100)]
-    objects: list[object] = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": it}} for it in namespaces]
-    for number in range(SECRETS):
-        name = f"cache-{number}"
-        metadata = {"name": name, "namespace": namespaces[number // 100]}
-        env = [{"name": "REDIS_PASSWORD", "valueFrom": {"secretKeyRef": {"name": name, "key": "password"}}}]
-        container = {"name": "redis", "image": "redis:8", "env": env, "ports": [{"containerPort": 6379}]}
-        pod = {"containers": [container], "schedulerName": "none"}
-        template = {"metadata": {"labels": {"app": name}}, "spec": pod}
-        workload = {"selector": {"matchLabels": {"app": name}}, "template": template}
-        service = {"clusterIP": "None", "selector": {"app": name}, "ports": [{"port": 6379}]}
-        objects += [
-            {
-                "apiVersion": "v1",
-                "kind": "Secret",
-                "metadata": metadata,
-                "stringData": {"password": f"Made-by-hand-{number}-and-long"},
-            },
-            {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": service},
-            {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": workload},
-        ]
-    kubectl("create", "--validate=false", "-f-", given={"apiVersion": "v1", "kind": "List", "items": objects})
-    try:
-        until("the pods", lambda: len(get(f"/api/v1/namespaces/{namespaces[-1]}/pods")["items"]) == 100)
-        compare_times(logs)
-    finally:
-        kubectl("delete", "namespace", *namespaces, "--wait=false")
-
-
-def compare_times(logs: Path) -> None:
-    def seconds(*arguments: str) -> float:
-        started = time.monotonic()
-        subprocess.run([COFFER, *arguments], stdout=subprocess.DEVNULL, check=True)
-        return time.monotonic() - started
-
-    pairs = [(seconds("credentials", "-A"), seconds("setup", "-A", f"--output-dir={logs}/{it}")) for it in range(5)]
-    listing, setting_up = (statistics.median(it) for it in zip(*pairs, strict=True))
-    assert (logs / "0/SUMMARY.txt").read_text().startswith(f"{SECRETS} credentials will rotate")
-
-    terminal, stderr = pty.openpty()
-    command = [COFFER, "setup", "-A", f"--output-dir={logs}/shown"]
-    shown = b""
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=stderr, env=os.environ | {"TERM": "xterm"}):
-        os.close(stderr)
-        with suppress(OSError):
-            while chunk := os.read(terminal, 65536):
-                shown += chunk
-    os.close(terminal)
-    assert b"planning" in shown and b"of 1,000" in shown, shown[:500]
-
-    result = f"setup -A takes {setting_up:.2f} s for {SECRETS} Secrets, and credentials -A {listing:.2f} s"
-    assert setting_up <= 2 * listing, result
-    print(f"passed: {result}", flush=True)

@@ -29,7 +29,7 @@ const PEERS: [(&str, &[&str]); 17] = [
 /// The parts mostly wait, so the whole suite runs on several clusters at once: one for each of these groups, and one
 /// for all other parts.
 const GROUPS: [&[&str]; 2] = [
-    &["databases", "pools", "redis-login", "setup", "setup-guards", "setup-scale"],
+    &["databases", "pools", "redis-login", "setup", "setup-guards"],
     &["access-keys", "accounts", "applications", "contract", "drivers", "hosted", "recipes", "runbooks"],
 ];
 

@@ -7,9 +7,9 @@ use coffer_types::terminal::quote;
 use serde_json::{Value as Json, json};
 
 use crate::engine::Engine;
-use crate::generator::{DATABASE_LOGIN, manifest};
-use crate::names::bounded;
-use crate::proposal::{ESO_VERSION, generator_entry};
+use crate::generator::manifest;
+use crate::names::{DATABASE_LOGIN, ESO_VERSION, bounded};
+use crate::proposal::generator_entry;
 use crate::statements::{Grant, script_statements};
 
 /// The name of the account whose Secret is in the operator's namespace. No namespace's own account can have it.

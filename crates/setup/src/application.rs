@@ -11,13 +11,11 @@ use coffer_resolver::login_keys::{Consumer, Container, Variable};
 use coffer_resolver::managed::LAST_APPLIED;
 use serde_json::Value as Json;
 
-use crate::access_key::AccessKey;
-use crate::choices::Choices;
 use crate::engine::Engine;
-use crate::generator::{ACCESS_KEY, DATABASE_LOGIN};
+use crate::names::{ACCESS_KEY, DATABASE_LOGIN};
 use crate::owner::Owner;
 use crate::server::server_port;
-use crate::snapshot::pod_template;
+use crate::workload::pod_template;
 
 /// A Secret, and the objects in its namespace that write or read it.
 pub struct Application {
@@ -82,11 +80,6 @@ impl Application {
             let mut kinds = entries.map(|it| string(&it["sourceRef"]["generatorRef"]["kind"]));
             kinds.any(|it| [DATABASE_LOGIN, ACCESS_KEY].contains(&it) || retires && !it.is_empty())
         })
-    }
-
-    /// Whether `choices` mean an access key in the Secret.
-    pub(super) fn has_access_key(&self, choices: &Choices) -> bool {
-        !matches!(AccessKey::find(self, choices), Ok(None))
     }
 
     /// Whether somebody applies the Secret itself with kubectl.

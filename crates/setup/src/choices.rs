@@ -7,7 +7,6 @@ use coffer_types::user_error::UserError;
 
 use crate::application::Application;
 use crate::engine::Engine;
-use crate::login::Login;
 
 /// The choices for one Secret, which are named after the flags of `coffer setup`.
 #[derive(Debug, Clone, Default)]
@@ -56,18 +55,6 @@ impl Choices {
     /// The same choices for the password in `key` of another Secret.
     pub(super) fn with_key(&self, key: &str) -> Self {
         Self { password_key: Some(key.to_owned()), keep_key: Vec::new(), ..self.clone() }
-    }
-
-    /// The same choices for another Secret, which has `login`.
-    pub(super) fn for_copy(&self, login: &Login) -> Self {
-        Self {
-            engine: Some(login.engine),
-            host: Some(login.host.clone()),
-            port: Some(login.port),
-            database: Some(login.database.clone()),
-            user: Some(login.user.clone()),
-            ..self.with_key(&login.password_key)
-        }
     }
 
     /// Fails for a flag that names something that cannot exist, so that a typing mistake does not reach the manifests.

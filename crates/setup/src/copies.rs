@@ -7,8 +7,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::names::bounded;
-use crate::proposal::{ESO_VERSION, Proposal};
+use crate::names::{ESO_VERSION, bounded};
 
 /// The `refreshInterval` of a copy. A rotation refreshes it at once.
 pub(super) const INTERVAL: &str = "1h";
@@ -17,27 +16,17 @@ const MAX_NAME: usize = 200;
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// The key of a Secret that has a login as JSON.
-#[derive(Clone)]
 pub(super) struct Source {
     namespace: String,
     secret: String,
-    key: String,
+    pub(super) key: String,
 }
 
 impl Source {
-    /// Has `proposal` write its login into a further key of its target.
-    pub(super) fn add_to(proposal: &mut Proposal) -> Self {
-        let key = bounded(&format!("coffer-login-{}", proposal.name().replace('.', "-")), MAX_NAME);
-        let prefix = proposal.prefix();
-        let template =
-            format!(r#"{{{{ dict "username" .{prefix}username "password" .{prefix}password | toJson }}}}"#);
-        proposal.templates.by_key.insert(key.clone(), template.clone());
-
-        let namespace = proposal.namespace().to_owned();
-        let target = &mut proposal.external_secret["spec"]["target"];
-        target["template"]["data"][&key] = template.into();
-        let name = target["name"].as_str().map(str::to_owned);
-        Self { namespace, secret: name.unwrap_or_else(|| proposal.name().to_owned()), key }
+    /// The key that the ExternalSecret `writer` adds to its target `secret`.
+    pub(super) fn new(namespace: &str, secret: &str, writer: &str) -> Self {
+        let key = bounded(&format!("coffer-login-{}", writer.replace('.', "-")), MAX_NAME);
+        Self { namespace: namespace.to_owned(), secret: secret.to_owned(), key }
     }
 
     /// The manifests of the Secret `name`, which has only the login, and its key.

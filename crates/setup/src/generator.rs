@@ -10,9 +10,7 @@ use crate::choices::TlsMode;
 use crate::engine::Engine;
 use crate::login::Login;
 use crate::method::Method;
-
-pub(super) const DATABASE_LOGIN: &str = "DatabaseLogin";
-pub(super) const ACCESS_KEY: &str = "AccessKey";
+use crate::names::{ACCESS_KEY, DATABASE_LOGIN};
 
 /// A generator's manifest without its metadata.
 pub(super) fn manifest(group: &str, kind: &str, spec: &Json) -> Json {

@@ -36,6 +36,7 @@ mod statements;
 mod templates;
 #[cfg(test)]
 mod tests;
+mod workload;
 
 pub use self::advice::{Advice, Surroundings, ignoring_arguments};
 pub use self::application::Application;

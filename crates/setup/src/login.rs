@@ -13,9 +13,8 @@ use coffer_types::user_error::UserError;
 use crate::application::Application;
 use crate::choices::{Choices, TlsMode};
 use crate::engine::Engine;
-use crate::names::{self, Family};
+use crate::names::{self, Family, canonical_host};
 use crate::questions::{Flag, Questions};
-use crate::scope::canonical_host;
 
 /// The most bytes in a name that is taken for that of a database or a user.
 const MAX_NAME: usize = 128;
@@ -129,6 +128,18 @@ impl Login {
         stems.any(is_own)
             && !names.iter().any(|it| is_foreign(it))
             && (family.is_in(key) || !is_foreign(application.name()))
+    }
+
+    /// The `given` choices for the Secret that has this login.
+    pub(super) fn choices(&self, given: &Choices) -> Choices {
+        Choices {
+            engine: Some(self.engine),
+            host: Some(self.host.clone()),
+            port: Some(self.port),
+            database: Some(self.database.clone()),
+            user: Some(self.user.clone()),
+            ..given.with_key(&self.password_key)
+        }
     }
 
     /// How far the operator can search for the copies of the password.

@@ -1,9 +1,13 @@
-//! What the name of a key, a variable or a parameter says about its value. Pure.
+//! The names of kinds, objects and hosts, and what that of a key, a variable or a parameter says about its value. Pure.
 
 use coffer_providers::login::connection_string::{ConnectionString, PART_NAMES, Part, Protocol, normalized};
 use coffer_providers::login::words::{ends_with_password, mentions_password};
 
 use crate::engine::Engine;
+
+pub(super) const DATABASE_LOGIN: &str = "DatabaseLogin";
+pub(super) const ACCESS_KEY: &str = "AccessKey";
+pub(super) const ESO_VERSION: &str = "external-secrets.io/v1";
 
 const DATABASE_WORDS: [&str; 6] = ["db", "database", "sql", "postgres", "datasource", "jdbc"];
 /// The words in the name of a key or variable that show that its value belongs to another account or service than the
@@ -136,4 +140,11 @@ pub(super) fn bounded(name: &str, limit: usize) -> String {
     }
     let start = name.get(..limit - HASH_LENGTH).unwrap_or_default();
     format!("{start}{:.HASH_LENGTH$}", coffer_model::hash::text_hash(name))
+}
+
+/// `host` without the endings that the name of a Service may have or lack.
+pub(super) fn canonical_host(host: &str) -> String {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let short = host.strip_suffix(".svc.cluster.local").or(host.strip_suffix(".svc"));
+    short.unwrap_or(&host).to_owned()
 }

@@ -12,19 +12,21 @@ use coffer_inventory::credentials::kind::Kind;
 use coffer_inventory::credentials::{complete, find};
 use coffer_inventory::target::Target;
 use coffer_model::json::{items, string};
+use coffer_providers::login::OwnAccount;
 use coffer_providers::login::connection_string::Part;
 use coffer_trace::Searchable;
 use coffer_types::user_error::UserError;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use crate::access_key::AccessKey;
 use crate::application::Application;
-use crate::choices::Choices;
+use crate::choices::{Choices, TlsMode};
 use crate::engine::Engine;
 use crate::login::{Login, only_password, password_in};
 use crate::names::{self, Family};
-use crate::proof::Proof;
 use crate::scope::Scope;
-use crate::snapshot::{Snapshot, pod_spec};
+use crate::snapshot::Snapshot;
+use crate::workload::pod_spec;
 
 /// What a URL escapes in a password.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -48,6 +50,18 @@ pub(super) struct Place {
     pub(super) choices: Choices,
     /// The result of logging in, if the caller has named the server.
     pub(super) proof: Option<Result<Proof, String>>,
+}
+
+/// What a server has said after it has accepted a password.
+#[derive(Clone)]
+pub(super) struct Proof {
+    /// The caller's spelling of the server's name.
+    pub(super) host: String,
+    /// The mode of the connection. It is never the tenant's choice, because the administrator will use it too.
+    pub(super) tls: TlsMode,
+    /// The ConfigMap beside the administrator's Secret that has the CA of that connection.
+    pub(super) authority: Option<String>,
+    pub(super) account: OwnAccount,
 }
 
 /// An object that has a password, and gets no manifest.
@@ -127,8 +141,9 @@ impl Places {
         let known = login.as_ref().map(|it| (it.password_key.clone(), it.password.clone()));
         let password = known.or_else(|| only_password(&application, choices)).filter(|_| !is_administrator);
 
+        let has_access_key = !matches!(AccessKey::find(&application, choices), Ok(None));
         let given = Place { application, login, choices: choices.clone(), proof: None };
-        let Some((key, password)) = password.filter(|_| !given.application.has_access_key(choices)) else {
+        let Some((key, password)) = password.filter(|_| !has_access_key) else {
             return Ok(Self { main: Place { login: None, ..given }, copies: Vec::new(), others: Vec::new() });
         };
         let found = search(snapshot, &[&password]).remove(0);
@@ -214,7 +229,7 @@ impl Places {
             let has_login = |it: Application| Login::find(&it, &Choices::default().with_key(key)).is_ok();
             let form = match copy {
                 Some((login, application)) if scope.includes(namespace) => {
-                    let choices = main.choices.for_copy(&login);
+                    let choices = login.choices(&main.choices);
                     copies.push(Place { application, login: Some(login), choices, proof: None });
                     continue;
                 }

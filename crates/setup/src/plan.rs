@@ -233,7 +233,7 @@ impl<'a> Planner<'a> {
         let mut proposal = Proposal::for_copy(&application, login, method, source)?;
         require_own_secret(&proposal)?;
 
-        let own = Source::add_to(source);
+        let own = source.add_source();
         let read = match leader {
             Some(_) => &own,
             None => alone.get_or_insert_with(|| {

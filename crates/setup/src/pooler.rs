@@ -5,8 +5,9 @@ use coffer_resolver::pod_spec::PodSpec;
 use coffer_types::user_error::UserError;
 use serde_json::Value as Json;
 
-use crate::scope::canonical_host;
-use crate::snapshot::{Namespace, Snapshot, pod_spec, pod_template};
+use crate::names::canonical_host;
+use crate::snapshot::{Namespace, Snapshot};
+use crate::workload::{pod_spec, pod_template};
 
 /// The settings with which PgBouncer asks the server about a user.
 const LOOKUPS: [&str; 2] = ["auth_query", "auth_user"];

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use coffer_providers::contract::{Cause, FailureKind, ProviderContext};
-use coffer_providers::login::{self, Credential, Outcome, OwnAccount};
+use coffer_providers::login::{self, Credential, Outcome};
 use futures::StreamExt as _;
 
 use crate::administrator::Administrator;
@@ -14,24 +14,12 @@ use crate::choices::TlsMode;
 use crate::engine::Engine;
 use crate::generator::login_url;
 use crate::login::Login;
-use crate::places::{Place, Places};
+use crate::places::{Place, Places, Proof};
 use crate::scope::{NamedServer, Scope};
 use crate::snapshot::Snapshot;
 
 /// The most logins at a time.
 const CONCURRENT: usize = 4;
-
-/// What a server has said after it has accepted a password.
-#[derive(Clone)]
-pub(super) struct Proof {
-    /// The caller's spelling of the server's name.
-    pub(super) host: String,
-    /// The mode of the connection. It is never the tenant's choice, because the administrator will use it too.
-    pub(super) tls: TlsMode,
-    /// The ConfigMap beside the administrator's Secret that has the CA of that connection.
-    pub(super) authority: Option<String>,
-    pub(super) account: OwnAccount,
-}
 
 /// Tries the first Secret of each namespace of each credential, if its server is named. `progress` gets the number of
 /// finished logins, and their total.

@@ -26,13 +26,12 @@ use crate::application::Application;
 use crate::choices::{Choices, TlsMode};
 use crate::copies::{self, Source};
 use crate::engine::Engine;
-use crate::generator::{self, ACCESS_KEY, DATABASE_LOGIN};
+use crate::generator;
 use crate::login::Login;
 use crate::method::Method;
-use crate::names::bounded;
+use crate::names::{ACCESS_KEY, DATABASE_LOGIN, ESO_VERSION, bounded, canonical_host};
 use crate::owner::{Owner, RELOAD_LABEL, controller, tool};
-use crate::proof::Proof;
-use crate::scope::canonical_host;
+use crate::places::Proof;
 use crate::statements::ALL_PRIVILEGES;
 use crate::templates::{NAME_KEY, TemplateBuilder, Templates, literal};
 
@@ -42,7 +41,6 @@ pub(super) const INTERVAL: &str = "168h";
 pub(super) const GRACE: &str = "24h";
 /// The prefix that keeps the generator's outputs apart from the other values of an existing ExternalSecret.
 pub(super) const PREFIX: &str = "login_";
-pub(super) const ESO_VERSION: &str = "external-secrets.io/v1";
 const GENERATORS_VERSION: &str = "generators.external-secrets.io/v1alpha1";
 /// The most characters in the name of an object.
 const MAX_NAME: usize = 253;
@@ -293,6 +291,18 @@ impl Proposal {
             manifest["metadata"].as_object_mut().map(|it| it.remove("annotations"));
         }
         Ok(proposal)
+    }
+
+    /// Has the ExternalSecret write its login into a further key of its target, from which copies read it.
+    pub(super) fn add_source(&mut self) -> Source {
+        let target = self.external_secret["spec"]["target"]["name"].as_str().unwrap_or(self.name());
+        let source = Source::new(self.namespace(), target, self.name());
+        let prefix = self.prefix();
+        let template =
+            format!(r#"{{{{ dict "username" .{prefix}username "password" .{prefix}password | toJson }}}}"#);
+        self.templates.by_key.insert(source.key.clone(), template.clone());
+        self.external_secret["spec"]["target"]["template"]["data"][&source.key] = template.into();
+        source
     }
 
     /// Has the ExternalSecret take its login from `source` instead of the generator.

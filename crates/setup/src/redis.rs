@@ -12,7 +12,7 @@ use crate::application::Application;
 use crate::engine::Engine;
 use crate::login::Login;
 use crate::server::{is_sentinel, server_port};
-use crate::snapshot::pod_spec;
+use crate::workload::pod_spec;
 
 const BY_HAND: &str = "add a second password with ACL SETUSER on each server, and change the Secret by hand";
 /// The flags of a server that is one of several.

@@ -7,6 +7,7 @@ use coffer_providers::login::connection_string::{is_host, split_port};
 use coffer_types::terminal::quote;
 
 use crate::login::Login;
+use crate::names::canonical_host;
 
 /// The namespaces and servers that a command may use.
 #[derive(Default)]
@@ -68,11 +69,4 @@ impl Scope {
         let target = format!("secret/{secret}");
         format!("coffer setup{} -n {} {}", self.connection_flags, quote(namespace), quote(&target))
     }
-}
-
-/// `host` without the endings that the name of a Service may have or lack.
-pub(super) fn canonical_host(host: &str) -> String {
-    let host = host.trim_end_matches('.').to_ascii_lowercase();
-    let short = host.strip_suffix(".svc.cluster.local").or(host.strip_suffix(".svc"));
-    short.unwrap_or(&host).to_owned()
 }

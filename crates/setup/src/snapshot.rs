@@ -22,6 +22,7 @@ use serde_json::Value as Json;
 
 use crate::application::Application;
 use crate::owner::Owner;
+use crate::workload::pod_spec;
 
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 const CLUSTERS: Resource = Resource::namespaced("postgresql.cnpg.io", "v1", "clusters", "Cluster");
@@ -264,20 +265,6 @@ impl Snapshot {
     pub(super) fn user_in(&self, namespace: &str, name: &str) -> Option<Option<&str>> {
         let secret = self.namespaces.get(namespace)?.secrets.get(name)?;
         Some(secret.data.get("username").and_then(|it| str::from_utf8(it.expose()).ok()))
-    }
-}
-
-/// The spec of a pod, or of the pods of a workload.
-pub(super) fn pod_spec(workload: &Json) -> &Json {
-    &pod_template(workload)["spec"]
-}
-
-/// A pod, or the template of a workload's pods.
-pub(super) fn pod_template(workload: &Json) -> &Json {
-    match workload["kind"].as_str() {
-        Some("Pod") => workload,
-        Some("CronJob") => &workload["spec"]["jobTemplate"]["spec"]["template"],
-        _ => &workload["spec"]["template"],
     }
 }
 

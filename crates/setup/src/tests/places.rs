@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_providers::login::OwnAccount;
 
 use super::*;
-use crate::proof::Proof;
+use crate::places::Proof;
 
 const LONG: &str = "Made-by-hand-7-and-long-enough";
 const SHORT: &str = "Short-7-word";

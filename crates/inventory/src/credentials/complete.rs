@@ -64,6 +64,7 @@ fn inner(text: &[u8]) -> Vec<SecretBytes> {
 
     let bearers = memmem::find_iter(text, b"Bearer ").map(|at| until(&text[at + 7..], b" \t\r\n\"',;\\"));
     let others = settings.iter().copied().chain(bearers.take(MAX_EACH)).chain(user_password(text));
+    let others = others.chain(arguments(text).take(MAX_EACH));
     found.extend(others.filter(|it| !it.is_empty() && !is_indirect(it)).map(|it| it.to_vec().into()));
     found
 }
@@ -113,6 +114,17 @@ fn setting(line: &[u8]) -> Option<&[u8]> {
     starts_line.then(|| &rest[..end()]).filter(|it| !it.is_empty())
 }
 
+/// The words of a command line that follow a flag such as `--token`.
+fn arguments(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let words = || text.split(u8::is_ascii_whitespace).filter(|it| !it.is_empty());
+    words().zip(words().skip(1)).filter_map(|(flag, word)| {
+        let name = str::from_utf8(flag.strip_prefix(b"--")?).ok()?;
+        let takes_credential = is_name(name.as_bytes()) && names_inner_credential(name);
+        let quoted = [b"\"", b"'"].into_iter().find_map(|it| word.strip_prefix(it)?.strip_suffix(it));
+        (takes_credential && !word.starts_with(b"--")).then(|| quoted.unwrap_or(word))
+    })
+}
+
 /// The password of a text that is `USER:PASSWORD`.
 fn user_password(text: &[u8]) -> Option<&[u8]> {
     let Assignment { before: user, sign, after: password } = Assignment::first(text)?;
@@ -159,6 +171,8 @@ mod tests {
             ("headers:\n  Authorization: Bearer {}\n", LONG),
             ("db:5432:shop:app:{}", LONG),
             ("redis-server --requirepass={} --save 1", LONG),
+            ("backup --token {} --verbose", LONG),
+            ("redis-server --requirepass '{}'", LONG),
             ("<server><password>{}</password></server>", LONG),
             ("shop-app:{}", LONG),
         ] {

@@ -388,7 +388,13 @@ impl Run {
         self.pass(HOUR).await;
 
         let left = Vec::from_iter(self.valid().into_iter().filter(|it| self.delivered.contains(it)));
-        let states = self.world.api.all(STATES);
+        // A fault between the record of a token and the saving of its values leaves that record for a person.
+        let is_unsaved = |state: &Json| {
+            let is_delivered = state["spec"]["state"].as_u64().is_some_and(|it| self.delivered.contains(&it));
+            !is_delivered && state["status"].to_string().contains("its values are lost")
+        };
+        let mut states = self.world.api.all(STATES);
+        states.retain(|it| !is_unsaved(it));
         if left.is_empty() && states.is_empty() {
             Ok(())
         } else {

@@ -63,7 +63,7 @@ use self::context::shared::Shared;
 use self::context::watches::Watches;
 use self::context::{metrics, shutdown, signer, standby};
 pub use self::credential::holders;
-pub use self::credential::observe::login::awaited_server;
+pub use self::credential::observe::login::{awaited_server, cut_over_of_server};
 pub use self::credential::report::rotation_status;
 pub use self::credential::requests as rotation_requests;
 
@@ -205,12 +205,12 @@ fn controllers(
 
     // Start the watches now, so that a replica that does not lead has full caches too.
     let cluster_controllers = cluster::controllers(watches, registry);
-    watches.spawn(tasks, &external_secrets, &stores, pushes.as_ref());
+    let generator_states = credential::controller::Controller::new(shared.clone(), states_queue.clone());
+    watches.spawn(tasks, &external_secrets, &stores, pushes.as_ref(), generator_states.clone());
     for controller in &cluster_controllers {
         let plural = format!("{}s", controller.name());
         tasks.spawn(watches.task(&plural, controller.clone().watch(watches.clone())));
     }
-    let generator_states = credential::controller::Controller::new(shared.clone(), states_queue.clone());
     watches.spawn_generator_states(tasks, generator_states.clone(), external_secrets.clone());
 
     move |stop: CancellationToken| {

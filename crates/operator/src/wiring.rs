@@ -12,13 +12,13 @@ use crate::api::wire::Detail;
 use crate::context::caches::{SecretMeta, keep_namespace, keep_secret, keep_store};
 use crate::context::watches::Watches;
 use crate::credential::ledger::record::{self, GENERATOR_STATES, Record};
-use crate::{external_secret, push_secret, store};
+use crate::{credential, external_secret, push_secret, store};
 
 impl Watches {
     /// Starts the watches of PushSecrets, ExternalSecrets, stores, Secrets and namespaces. Each passes its changes
     /// to the controllers that they concern.
     ///
-    /// `secrets`, `stores` and `pushes` are the controllers of ExternalSecrets, stores and PushSecrets. `feed` fills a
+    /// The arguments are the controllers of ExternalSecrets, stores, PushSecrets and GeneratorStates. `feed` fills a
     /// cache with what its `keep` function extracts from each object, and calls back at each change.
     pub(crate) fn spawn(
         &self,
@@ -26,6 +26,7 @@ impl Watches {
         secrets: &Arc<external_secret::controller::Controller>,
         stores: &Arc<store::controller::Controller>,
         pushes: Option<&Arc<push_secret::controller::Controller>>,
+        states: Arc<credential::controller::Controller>,
     ) {
         if let Some(pushes) = pushes {
             tasks.spawn(self.task("pushsecrets", pushes.clone().watch(self.clone())));
@@ -92,6 +93,7 @@ impl Watches {
                 pushes.secret_changed(&change);
             }
             stores.secret_changed(&change);
+            states.secret_changed(&change);
             secrets.secret_changed(&change);
         };
         tasks.spawn(self.feed((&SECRETS, Detail::Metadata), &caches.secrets, keep_secret, changed));
@@ -110,7 +112,7 @@ impl Watches {
     pub(crate) fn spawn_generator_states(
         &self,
         tasks: &mut JoinSet<()>,
-        credentials: Arc<crate::credential::controller::Controller>,
+        credentials: Arc<credential::controller::Controller>,
         secrets: Arc<external_secret::controller::Controller>,
     ) {
         let changed = move |change: Change<'_, Record>| {

@@ -41,6 +41,8 @@ pub struct Surroundings {
     pub not_awaited: Vec<String>,
     /// Whether the namespace is isolated, and a search of all namespaces has found no such holder.
     pub has_no_hidden_copy: bool,
+    /// The first workload that could not restart for a new password now, with the reason.
+    pub unrestartable: Option<String>,
     /// What could not be checked, each with its cause.
     pub not_checked: Vec<String>,
     /// The flags that make a suggested command select the same cluster, each preceded by a space.
@@ -85,10 +87,11 @@ impl<'a> Advice<'a> {
         !self.surroundings.not_awaited.is_empty() && self.proposal.method() != Some(Method::Role)
     }
 
-    /// What a person has to do about the copies that isolation hides from the operator.
-    fn hidden_copies(&self) -> Vec<Item> {
+    /// What a person has to do about the holders that cannot restart, or that isolation hides from the operator.
+    fn obstacles(&self) -> Vec<Item> {
         let Surroundings { is_isolated, not_awaited, has_no_hidden_copy, .. } = self.surroundings;
-        let mut items = Vec::new();
+        let waits_for = |why: &String| vec![format!("The rotation waits for as long as {why}.")];
+        let mut items = Vec::from_iter(self.surroundings.unrestartable.iter().map(waits_for));
         if !not_awaited.is_empty() {
             let remedy = match self.has_loss() {
                 true => {
@@ -247,7 +250,7 @@ impl<'a> Advice<'a> {
     /// sentence, followed by its commands.
     fn preparations(&self) -> Vec<Item> {
         let mut items = self.administrator();
-        items.extend(self.hidden_copies());
+        items.extend(self.obstacles());
         if let Some((login, _)) = self.login().filter(|_| self.application.administered.is_empty())
             && let Some(("ConfigMap", name)) = login.tls.and_then(|mode| authority(self.application, mode))
             && !self.is_shared()

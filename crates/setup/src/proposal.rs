@@ -426,6 +426,14 @@ impl Proposal {
         if let Credential::Login(_, method) = self.credential { Some(method) } else { None }
     }
 
+    /// The key of the password, if the next one ends it at once.
+    pub fn cut_over_key(&self) -> Option<&str> {
+        let Credential::Login(login, Method::InPlace | Method::ServerReadsSecret) = &self.credential else {
+            return None;
+        };
+        Some(&login.password_key)
+    }
+
     /// The present login, if the operator will end its password, and how far it can search for the copies of that.
     pub(super) fn ended_login(&self) -> Option<(&Login, Searchable)> {
         let Credential::Login(login, method) = &self.credential else { return None };

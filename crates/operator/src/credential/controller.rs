@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coffer_model::hash;
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions};
+use coffer_runtime::informer::Change;
 use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
 
 use super::act::lease::{self, Renewal};
@@ -20,6 +21,7 @@ use super::ledger::{self, Edit};
 use super::observe::identity;
 use super::observe::survey::Surveys;
 use crate::api::object;
+use crate::context::caches::SecretMeta;
 use crate::context::shared::Shared;
 
 /// The pause between two rounds that check all generators for edits.
@@ -71,6 +73,17 @@ impl Controller {
     pub(crate) fn changed(&self, key: ObjectKey) {
         let lane = hash::digest(&key.namespace);
         self.queue.add(key, lane, Urgency::Fresh);
+    }
+
+    /// Queues the GeneratorStates of a Secret that has got a new mirror, so that they record it.
+    pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
+        let [old, new] =
+            [&change.old, &change.new].map(|it| it.as_ref().and_then(|it| it.mirror_source.as_deref()));
+        let Some(source) = new.filter(|_| old != new) else { return };
+        let states = self.shared.caches.generator_states.select(&source.namespace, |key, record| {
+            (record.destination.as_ref()?.secret()? == source.name).then(|| key.clone())
+        });
+        states.into_iter().for_each(|key| self.changed(key));
     }
 
     /// Drops the queue entry, the metrics and the scheduled listing of leftovers for a GeneratorState that is gone.

@@ -13,7 +13,6 @@ use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ApiError;
 use coffer_trace::holders::nearby;
 
-use super::ledger::record::Replacement;
 use super::ledger::stored::StoredState;
 use super::ledger::{self, Edit, Ledger};
 use super::observe::deleted;
@@ -22,7 +21,7 @@ use super::report;
 use crate::api::conditions::set_condition;
 use crate::generated::writer;
 
-/// The seconds after a replacement by which a working mirror has followed it.
+/// The seconds after a write by which a working mirror has followed it.
 const MIRROR_DELAY: i64 = 30;
 
 /// What a pass has done.
@@ -43,9 +42,12 @@ pub(super) async fn step(stored: &StoredState<'_>) -> Result<Pass, ApiError> {
         None if record.replacement.is_none() && (nears_end || credentials::hold(stored.object).is_some()) => {
             return warn_if_unreplaced(stored).await;
         }
+        None if record.replacement.is_none() && record.deadline.is_none() && record.reach.is_pods() => {
+            return record_mirrors(stored, record.issued_second()).await;
+        }
         None => return Ok(Pass::Wait(None)),
         Some(replacement) if !replacement.awaits_processes => {
-            return record_late_mirrors(stored, replacement).await;
+            return record_mirrors(stored, replacement.since).await;
         }
         Some(replacement) => replacement,
     };
@@ -131,9 +133,9 @@ async fn carry_out(stored: &StoredState<'_>, action: &Action) -> Result<bool, Ap
     Ok(true)
 }
 
-/// Records when the mirrors of the target have lost the credential. After their next write, nothing would show that,
-/// and all of their pods that have started in between would seem to hold it.
-async fn record_late_mirrors(stored: &StoredState<'_>, replacement: Replacement) -> Result<Pass, ApiError> {
+/// Records the mirrors of the target once they have followed its write at the Unix time `written`, and whether they have
+/// the credential. Their next write would hide that, and the deletion of the target would hide that it allows them.
+async fn record_mirrors(stored: &StoredState<'_>, written: i64) -> Result<Pass, ApiError> {
     let StoredState { shared, record, .. } = stored;
     let target = stored.destination.as_ref().and_then(|it| it.secret());
     let mirrors = shared.caches.secrets.select("", |_, it| {
@@ -142,7 +144,9 @@ async fn record_late_mirrors(stored: &StoredState<'_>, replacement: Replacement)
     if mirrors.is_empty() {
         return Ok(Pass::Wait(None));
     }
-    if let Ok(wait @ 1..) = u64::try_from(replacement.since + MIRROR_DELAY - shared.clock.now().as_second()) {
+    if let Ok(wait @ 1..) =
+        u64::try_from((written + MIRROR_DELAY).saturating_sub(shared.clock.now().as_second()))
+    {
         return Ok(Pass::Wait(Some(Duration::from_secs(wait))));
     }
     // After a failure, the search before the revocation finds the mirrors.

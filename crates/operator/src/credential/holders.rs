@@ -11,7 +11,6 @@ use coffer_trace::holders::{CutOver, HolderSearch};
 use coffer_types::SecretBytes;
 
 use super::ledger::saved::keys_containing;
-use super::observe::login::Setting;
 use crate::generated::provenance::Provenance;
 
 /// The most holders of an earlier value whose names are stored in a companion or a GeneratorState.
@@ -57,14 +56,6 @@ impl Rotations {
 pub fn cut_over_of_generated(object: &ExternalSecret, index: usize, target: &Secret) -> Option<CutOver> {
     let (mut values, _) = Provenance::of(target, object)?.recover_at(&index.to_string(), target)?;
     Some(cut_over(object, (target, target), values.remove("password")?, false))
-}
-
-/// The end of the password in `target`, if its server takes the next one from there. `wanted` is the target with that.
-pub fn cut_over_of_server(object: &ExternalSecret, target: &Secret, wanted: &Secret) -> Option<CutOver> {
-    let setting = Setting::of(object).ok()?.filter(|it| it.is_after_delivery)?;
-    let password = setting.login(&target.data).ok()?.credential.password;
-    let is_generated = Provenance::of(target, object).is_some_and(|it| it.is_generated() && it.is_in(target));
-    (!password.is_empty()).then(|| cut_over(object, (target, wanted), password, !is_generated))
 }
 
 /// The end of `password`, as the target of `object` goes from `present` to `wanted`.

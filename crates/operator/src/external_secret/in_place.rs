@@ -23,7 +23,7 @@ use crate::credential::act::searches::UNCOVERED;
 use crate::credential::holders;
 use crate::credential::ledger::saved::keys_containing;
 use crate::credential::observe::hand_made::replaced_login;
-use crate::credential::observe::login::Probe;
+use crate::credential::observe::login::{Probe, cut_over_of_server};
 use crate::generated::writer;
 use crate::generator::Resolved;
 
@@ -133,7 +133,7 @@ impl Controller {
         (existing, wanted): (&Secret, &Secret),
         present: Option<&Probe>,
     ) -> Result<(), End> {
-        let [cut_over, next] = [existing, wanted].map(|it| holders::cut_over_of_server(object, it, wanted));
+        let [cut_over, next] = [existing, wanted].map(|it| cut_over_of_server(object, it, wanted));
         let Some(cut_over) = cut_over.filter(|it| next.is_none_or(|next| next.password != it.password))
         else {
             return Ok(());

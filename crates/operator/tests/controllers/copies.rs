@@ -38,7 +38,7 @@ fn put_copy(world: &World, name: &str, value: &str) {
 }
 
 /// Starts the pod `name`, whose only container has these fields.
-fn start_pod_with(world: &World, name: &str, mut container: Json) {
+pub(crate) fn start_pod_with(world: &World, name: &str, mut container: Json) {
     container["name"] = "app".into();
     world.api.put(PODS, "ns", name, json!({"spec": {"nodeName": "node", "containers": [container]}}));
     start_container(world, ("ns", name));
@@ -140,6 +140,20 @@ async fn the_pod_of_a_mirror_keeps_its_token_when_the_mirror_goes_with_its_sourc
 }
 
 #[tokio::test]
+async fn the_pod_of_a_mirror_keeps_its_token_when_the_namespace_of_its_source_is_deleted() {
+    let Fixture { world, tokens, operator } = Fixture::new(mirrored(hourly())).await;
+    reflect(&world.api, "es");
+    start_pod(&world, (MIRRORS, "web"), "es", Usage::Variable);
+    world.pass(seconds(5)).await;
+
+    world.api.delete_namespace("ns");
+    world.api.delete_object(SECRETS, MIRRORS, "es");
+    world.pass_collecting(seconds(HOUR)).await;
+    assert_eq!(tokens.live(), [1]);
+    operator.end().await;
+}
+
+#[tokio::test]
 async fn no_value_is_compared_with_one_of_another_namespace() {
     let fixture @ Fixture { world, tokens, .. } = &Fixture::new(mirrored(hourly())).await;
     world.api.put(SECRETS, MIRRORS, "guess", json!({"data": {"token": encode(&fixture.token())}}));
@@ -236,6 +250,26 @@ async fn a_pod_that_reads_only_an_unchanged_key_holds_no_token() {
     }
     world.pass(seconds(2 * HOUR + LAG)).await;
     assert_eq!(tokens.live(), [2, 4, 5]);
+}
+
+#[tokio::test]
+async fn a_pod_that_reads_only_an_unchanged_key_of_a_mirror_holds_no_token() {
+    let mut world = World::new();
+    world.api.track_times();
+    let tokens = Tokens::install(&mut world);
+    let mut object = mirrored(hourly());
+    object["spec"]["target"]["template"]["data"] = json!({"host": "db.example.com"});
+    world.api.put(ES, "ns", "es", object);
+    let operator = world.start("operator", |config| config.record_key_changes = true).await;
+    let fixture @ Fixture { world, tokens, .. } = &Fixture { world, tokens, operator };
+
+    fixture.pass_reflecting(1).await;
+    let variable = json!({"name": "HOST", "valueFrom": {"secretKeyRef": {"name": "es", "key": "host"}}});
+    let spec = json!({"nodeName": "node", "containers": [{"name": "app", "env": [variable]}]});
+    world.api.put(PODS, MIRRORS, "web", json!({"spec": spec}));
+    start_container(world, (MIRRORS, "web"));
+    fixture.pass_reflecting(4).await;
+    assert!(tokens.live().iter().all(|it| 3 < *it), "{:?}", tokens.live());
 }
 
 #[tokio::test]

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use coffer_model::HolderName;
+use coffer_model::{HolderName, ObjectRef};
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
 use coffer_types::terminal::printable;
 
-use super::{Holder, HolderSearch, findings, searching};
+use super::{Holder, HolderSearch, file_reads, findings, searching};
 use crate::evaluate::facts::Trace;
 use crate::output::finding::{Finding, Part};
 use crate::output::standing::Outlook;
@@ -54,27 +54,47 @@ impl HolderSearch {
             Ok(trace) => trace,
             Err(error) => return Some(Holder::Unknown(error.message)),
         };
-        if trace.hidden_copies.values().any(|it| *it == CopiedValue::Old) {
+        let hidden = trace.hidden_copies.iter().filter(|(_, it)| **it == CopiedValue::Old).map(|(it, _)| it);
+        let hidden = Vec::from_iter(hidden);
+        let visible = findings::holds(&trace).filter_map(|it| unmanaged_copy(it, &trace));
+        let copies = {
+            let mut all = self.blocking_copies.lock();
+            let known = all.entry(secret.clone()).or_default();
+            known.extend(visible.chain(hidden.iter().copied()).cloned());
+            known.clone()
+        };
+
+        if !hidden.is_empty() {
             return Some(Holder::HiddenUnmanagedCopy(secret.clone()));
         }
         let holders = findings::holds(&trace).filter_map(|finding| lasting_holder(finding, &trace));
-        holders.min_by_key(|it| !it.prevents_cut_over())
+        if let Some(holder) = holders.min_by_key(|it| !it.prevents_cut_over()) {
+            return Some(holder);
+        }
+        for copy in &copies {
+            if let Some(holder) = self.pod_of_former_copy(secret, copy, file_reads(*rereads_files)).await {
+                return Some(holder);
+            }
+        }
+        self.blocking_copies.lock().remove(secret);
+        None
     }
 }
 
 /// The subject of `finding`, if it would outlast the change. The search has taken the password for an old value.
 fn lasting_holder(finding: &Finding, trace: &Trace) -> Option<Holder> {
-    let Some(copy) = finding.copy() else {
-        let lasts = finding.waiver.is_some()
-            || finding.part == Part::Elsewhere && finding.outlook == Outlook::NeedsPerson;
-        return lasts.then(|| findings::holder(finding, trace));
-    };
+    if finding.copy().is_some() {
+        return unmanaged_copy(finding, trace)
+            .map(|it| Holder::UnmanagedCopy(HolderName::new(it, &trace.namespace)));
+    }
+    let lasts = finding.waiver.is_some()
+        || finding.part == Part::Elsewhere && finding.outlook == Outlook::NeedsPerson;
+    lasts.then(|| findings::holder(finding, trace))
+}
 
-    let object = &copy.object;
-    let is_own = object.kind == SECRETS.kind
-        && object.name == trace.name
-        && object.namespace.as_ref() == Some(&trace.namespace);
-
-    (copy.lacks_value && !is_own && !copy.is_declared)
-        .then(|| Holder::UnmanagedCopy(HolderName::new(object, &trace.namespace)))
+/// The subject of `finding`, if that is a copy of the password which nothing updates.
+fn unmanaged_copy<'a>(finding: &'a Finding, trace: &Trace) -> Option<&'a ObjectRef> {
+    let copy = finding.copy()?;
+    let is_own = copy.object == ObjectRef::new(SECRETS.kind, &trace.namespace, &trace.name);
+    (copy.lacks_value && !is_own && !copy.is_declared).then_some(&copy.object)
 }

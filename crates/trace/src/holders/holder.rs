@@ -71,7 +71,9 @@ pub enum Holder {
     #[error("{0}")]
     Unrestartable(String),
     /// A copy of a password that is about to end.
-    #[error("{0} has a copy that nothing updates. Make it read the Secret, or remove the password from it")]
+    #[error(
+        "{0} has a copy that nothing updates. Make it read the Secret, or remove the password from it and restart its pods"
+    )]
     UnmanagedCopy(HolderName),
     /// A copy of the password that is about to end in this isolated Secret.
     #[error("another namespace has a copy of it; an administrator finds that with: {}", command(.0, " --wait"))]

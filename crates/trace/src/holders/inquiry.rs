@@ -74,7 +74,7 @@ pub enum Sighting {
 /// The holders that a search has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Held {
-    /// The one that is least likely to go by itself.
+    /// The holder that is least likely to go by itself.
     pub first: Holder,
     /// The objects that may hold an earlier value.
     pub names: Vec<HolderName>,

@@ -21,18 +21,20 @@ mod restarts;
 mod search;
 mod trouble;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::workload::listing::workloads;
-use coffer_model::HolderName;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
+use coffer_model::{HolderName, ObjectRef};
 use coffer_resolver::TrustedNamespaces;
 use coffer_restart::{Request, SharedReadings};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_types::time::Clock;
 use kube::Client;
+use parking_lot::Mutex;
 
 pub use self::addresses::PodAddress;
 pub use self::cut_over::CutOver;
@@ -56,6 +58,8 @@ pub struct HolderSearch {
     passes: Passes,
     readings: SharedReadings,
     hidden: Hidden,
+    /// The copies that have held the cut-over of each Secret. Their pods keep the password when they are corrected.
+    blocking_copies: Arc<Mutex<BTreeMap<ObjectKey, BTreeSet<ObjectRef>>>>,
     /// The kubelets' `syncFrequency`.
     pub kubelet_sync_period: Duration,
     /// The holders that an administrator has acknowledged, so that no rotation waits for them.
@@ -82,6 +86,7 @@ impl HolderSearch {
             passes: Passes::start(client.clone(), clock.clone(), thread),
             readings: SharedReadings::default(),
             hidden: Hidden::default(),
+            blocking_copies: Arc::default(),
             kubelet_sync_period: Options::new(clock.clone()).kubelet_sync_period,
             acknowledged: Vec::new(),
             reference_table: ReferenceTable::built_in(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coffer_inventory::consumers::settings::FileReads;
 use coffer_inventory::verdict::Verdict;
 use coffer_model::annotations::rotation::Rotation;
 use coffer_model::{HolderName, ObjectRef};
@@ -135,7 +136,7 @@ impl Search {
             return Some(Holder::HiddenCopy(self.secret.clone()));
         }
         for copy in hidden.keys() {
-            if self.stale_pod(copy).await.is_some() {
+            if self.holder_of(copy).await.is_some() {
                 return Some(Holder::OfHiddenCopy(self.secret.clone()));
             }
             self.holders.hidden.forget(&self.secret, copy);
@@ -146,34 +147,46 @@ impl Search {
     /// Finds a `known` copy with a pod that may still have its earlier values, and forgets those without one.
     async fn former_copy(&mut self) -> Option<Holder> {
         while let Some(copy) = self.known.last() {
-            if let Some(finding) = self.stale_pod(copy).await {
-                let copy = HolderName::new(copy, &self.secret.namespace);
-                // The namespace can edit its record, and so name any object of another.
-                if self.options.isolation.is_some() && copy.namespace.is_some() {
-                    return Some(Holder::OfHiddenCopy(self.secret.clone()));
-                }
-                return Some(Holder::OfFormerCopy { copy, finding: printable(&finding) });
+            if let Some(holder) = self.holder_of(copy).await {
+                return Some(holder);
             }
             self.known.pop();
         }
         None
     }
 
-    /// Traces `copy`, and returns the first finding about its pods or workloads, or the error.
-    async fn stale_pod(&self, copy: &ObjectRef) -> Option<String> {
-        let mut options = self.holders.options_in(&self.secret.namespace);
-        options.file_reads = self.options.file_reads;
+    async fn holder_of(&self, copy: &ObjectRef) -> Option<Holder> {
+        self.holders.pod_of_former_copy(&self.secret, copy, self.options.file_reads).await
+    }
+}
+
+impl HolderSearch {
+    /// A pod or workload that may still have what `copy` had of the earlier values of `secret`. A failure counts as one.
+    pub(super) async fn pod_of_former_copy(
+        &self,
+        secret: &ObjectKey,
+        copy: &ObjectRef,
+        file_reads: FileReads,
+    ) -> Option<Holder> {
+        let mut options = self.options_in(&secret.namespace);
+        options.file_reads = file_reads;
         options.follow_copies = true;
         options.awaited = vec![copy.name.clone()];
 
         let is_of_pods =
             |it: &Finding| it.severity != Severity::Warning && matches!(it.part, Part::Workload | Part::Pod);
         let namespace = copy.namespace.as_deref()?;
-        match gather::report_on(&self.holders.client, namespace, &[names::input(copy)?], &options).await {
-            Ok(traces) => {
-                traces.items.into_iter().flat_map(|it| it.findings).find(is_of_pods).map(|it| it.message)
-            }
-            Err(error) => Some(ApiError::from(error).message),
-        }
+        let finding = match gather::report_on(&self.client, namespace, &[names::input(copy)?], &options).await
+        {
+            Ok(traces) => traces.items.into_iter().flat_map(|it| it.findings).find(is_of_pods)?.message,
+            Err(error) => ApiError::from(error).message,
+        };
+
+        // The namespace can edit its record, and so name any object of another.
+        let copy = HolderName::new(copy, &secret.namespace);
+        Some(match options.isolation.is_some() && copy.namespace.is_some() {
+            true => Holder::OfHiddenCopy(secret.clone()),
+            false => Holder::OfFormerCopy { copy, finding: printable(&finding) },
+        })
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use coffer_model::annotations::login::REJECTED;
 use coffer_model::annotations::rotation::ConsumerWarning;
 use coffer_model::secret::Secret;
-use coffer_operator::holders::{cut_over_of_generated, cut_over_of_server};
-use coffer_operator::presence;
+use coffer_operator::holders::cut_over_of_generated;
+use coffer_operator::{cut_over_of_server, presence};
 use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::clock::SystemClock;
@@ -33,6 +33,9 @@ pub(crate) struct Consumers {
     /// The index in `dataFrom` of the generator whose new password replaces the only one of its account.
     #[serde(skip)]
     pub(crate) in_place: Option<usize>,
+    /// Whether the server takes its password from the target.
+    #[serde(skip)]
+    pub(crate) has_following_server: bool,
 }
 
 impl Consumers {
@@ -81,6 +84,7 @@ impl Consumers {
                 .iter()
                 .find(|it| it.spec["engine"] == "postgresql" && it.spec["user"].is_string())
                 .map(|it| it.index),
+            has_following_server: cut_over_of_server(object, target, target).is_some(),
             only_pods,
             ..Self::default()
         }

@@ -224,6 +224,21 @@ async fn read_surroundings(global: &Global, server: &Server, plan: &Plan) -> Sur
     found.is_isolated = found.lacks_operator
         || presence::is_isolated(&api, namespace, &SystemClock::new()).await.unwrap_or(true);
     let secret = ObjectKey::new(namespace, application.name());
+    if let Some(key) = plan.parts[0].proposal.cut_over_key() {
+        let options = coffer_restart::Options::new(Arc::new(SystemClock::new()));
+        match coffer_restart::obstacle_to_cut_over(
+            &server.client,
+            &options,
+            (&secret, &[key.to_owned()]),
+            false,
+        )
+        .await
+        {
+            Ok(obstacle) => found.unrestartable = obstacle,
+            Err(why) => found.not_checked.push(format!("whether its pods can restart: {why}")),
+        }
+    }
+
     let options = searching(global.trace_options(), &secret.name, false);
     match Forecast::find(&server.client, &secret, options, found.is_isolated).await {
         Ok(forecast) => {

@@ -92,11 +92,10 @@ fn is_wanted(stored: &StoredState<'_>) -> bool {
             .is_some_and(|it| it.is_ours(stored.shared) && stored.record.reach.saves_login_of(&it))
 }
 
-/// Whether a Secret has the credential now, and its values were not saved at its issue.
+/// Whether a Secret may have the credential now, and its values were not saved at its issue.
 fn lacks_values(stored: &StoredState<'_>) -> bool {
     let StoredState { shared, key, record, destination, .. } = stored;
-    let is_current =
-        record.confirmed && record.replacement.is_none() && record.deadline.is_none() && !record.deleting;
+    let is_current = record.replacement.is_none() && record.deadline.is_none() && !record.deleting;
     is_current
         && !record.is_copy
         && matches!(destination, Some(Destination::Secret(_)))

@@ -13,6 +13,8 @@ use serde_json::{Value as Json, json};
 use super::outside::{LOGIN, Outside, SERVER, Services};
 use super::site::{NAME, Site, leased, rotated};
 use super::{LONG, READY};
+use crate::copies::start_pod_with;
+use crate::processes::PODS;
 use crate::world::{ES, SECRETS, encode, seconds, with};
 
 /// The password that the account and the target have before the first rotation.
@@ -180,6 +182,25 @@ async fn the_password_stays_while_a_holder_could_not_get_the_next() {
         site.pass(300).await;
         assert!(site.has_settled() && site.password() != earlier, "{}", site.message());
     }
+}
+
+#[tokio::test]
+async fn the_password_stays_until_the_pod_of_a_corrected_copy_is_gone() {
+    let mut site = Site::taken_over().await;
+    let earlier = site.password();
+    site.outside().copy = Some(earlier.clone());
+    site.pass(10).await;
+    start_pod_with(&site.world, "report", json!({"envFrom": [{"configMapRef": {"name": "copy"}}]}));
+    site.rotate_and_pass(30).await;
+
+    site.outside().copy = Some("no password".to_owned());
+    site.pass(100).await;
+    assert_eq!(site.password(), earlier);
+    assert!(site.message().contains("ConfigMap/copy had an earlier value"), "{}", site.message());
+
+    site.world.api.delete_object(PODS, "ns", "report");
+    site.pass(100).await;
+    assert_ne!(site.password(), earlier, "{}", site.message());
 }
 
 #[tokio::test]

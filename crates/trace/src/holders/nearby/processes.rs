@@ -15,6 +15,7 @@ use coffer_model::annotations::key_changes;
 use coffer_runtime::api::{LEASES, ObjectKey};
 use coffer_types::time::Timestamp;
 
+use super::possession::{is_allowed_mirror, mirror_source};
 use super::{Copies, Nearby, Possession, Records, Replaced};
 use crate::holders::{Holder, Unlisted, names};
 
@@ -78,10 +79,11 @@ impl Nearby {
             });
             // By its last write, an object has lost any value that it lacks now.
             let times = credential.issued..=lost.or_else(|| present?.written()).unwrap_or(i64::MAX);
-            let holds = |read: &Read<'_>| {
-                read.may_have_read(times.clone())
-                    && !present.is_some_and(|it| has_only_present_values(read, it))
+            let source = self.source_of(present).await;
+            let is_unaffected = |read: &Read<'_>| {
+                present.is_some_and(|it| has_only_present_values(read, it, source.as_ref().unwrap_or(it)))
             };
+            let holds = |read: &Read<'_>| read.may_have_read(times.clone()) && !is_unaffected(read);
             let reads = self.reads(&running, (input.kind, &key), rereads_files);
             if let Some(Read { pod, .. }) = reads.into_iter().find(holds) {
                 return Some(match (key.namespace == credential.state.namespace, pod.is_process()) {
@@ -92,6 +94,13 @@ impl Nearby {
             }
         }
         None
+    }
+
+    /// The Secret of which `object` is a mirror. Only its record shows which keys have changed.
+    async fn source_of(&self, object: Option<&Secret>) -> Option<Secret> {
+        let source = mirror_source(&mut object?.metadata.clone()).filter(|it| !it.namespace.is_empty())?;
+        let source = Secret::get(&self.client, InputKind::Secret, &source).await.ok()??;
+        is_allowed_mirror(&source, object?).then_some(source)
     }
 
     fn reads<'a>(
@@ -133,11 +142,13 @@ impl Nearby {
 
 /// Whether `read` has taken only keys of `object` that it names, and that have not changed since. Its process then holds
 /// nothing that the object has lost. One that takes all keys may have got one that was removed without a trace.
-fn has_only_present_values(read: &Read<'_>, object: &Secret) -> bool {
+/// `source` has the times of the changes, and is `object` itself unless that is its mirror.
+fn has_only_present_values(read: &Read<'_>, object: &Secret, source: &Secret) -> bool {
     let named = Vec::from_iter(read.usage.named_keys().map(|(key, _)| key));
-    let changes = key_changes::read(&object.metadata, &Vec::from_iter(named.iter().map(String::as_str)));
+    let changes = key_changes::read(&source.metadata, &Vec::from_iter(named.iter().map(String::as_str)));
     let is_unchanged = |key: &String| {
-        object.data.contains_key(key) && changes.get(key).is_some_and(|it| read.follows(it.time.as_second()))
+        object.data.get(key).is_some_and(|it| source.data.get(key) == Some(it))
+            && changes.get(key).is_some_and(|it| read.follows(it.time.as_second()))
     };
     !read.usage.takes_any_key() && !named.is_empty() && named.iter().all(is_unchanged)
 }

@@ -31,7 +31,7 @@ type Request = ((ObjectKey, Options), oneshot::Sender<Result<Trace, ApiError>>);
 pub enum PassThread {
     /// A blocking thread, so that a large cluster does not delay the program's other work.
     Own,
-    /// That of the other tasks. A simulated clock advances when those are idle, and would outrun another thread.
+    /// The thread of the other tasks. A simulated clock advances when those are idle, and would outrun another thread.
     Shared,
 }
 

@@ -63,19 +63,27 @@ fn delivery_steps(plan: &Plan) -> Vec<String> {
         steps.push("read the stores".to_owned());
     }
     steps.extend(coverage.generators.iter().map(|it| format!("replace the values of {it}")));
-    if plan.untested.is_none() && coverage.restores.is_none() {
-        if plan.consumers.in_place.is_some() {
-            if !coverage.emergency {
-                steps.push("wait if a holder could not restart at once by then".to_owned());
-            }
-            steps.push(
-                "set the new password, which ends the present one: logins fail until the restarts".to_owned(),
-            );
-        }
+    let is_checked = plan.untested.is_none() && coverage.restores.is_none();
+    let is_in_place = plan.consumers.in_place.is_some();
+    let follows_target = plan.consumers.has_following_server;
+    if is_checked && (is_in_place || follows_target) && !coverage.emergency {
+        steps.push("wait if a holder could not restart at once by then".to_owned());
+    }
+    if is_checked && is_in_place {
+        steps.push(
+            "set the new password, which ends the present one: logins fail until the restarts".to_owned(),
+        );
+    }
+    if is_checked && !follows_target {
         steps.push("log in with the new values, and stop if that fails".to_owned());
     }
 
     steps.push(format!("write Secret/{}", coverage.target));
+    if is_checked && follows_target {
+        steps.push(
+            "restart the server if it reads the Secret, and wait until the new values log in".to_owned(),
+        );
+    }
     if coverage.emergency && !coverage.revokes.is_empty() {
         let revoked = count(coverage.revokes.len(), "credential");
         steps.push(format!("revoke {revoked} at once, which breaks the holders"));

@@ -23,8 +23,8 @@ use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::SECRETS;
 
 pub(crate) use self::setting::Setting;
-pub use self::setting::awaited_server;
 use self::setting::{Authority, Login};
+pub use self::setting::{awaited_server, cut_over_of_server};
 use crate::context::lockouts::LoginId;
 use crate::context::schedule;
 use crate::context::shared::Shared;

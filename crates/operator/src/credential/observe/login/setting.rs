@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coffer_model::annotations::login::CHECK;
-use coffer_model::secret::SecretMap;
+use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::login::{self, Authentication, Credential, Target};
 use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_trace::holders::CutOver;
 use coffer_types::SecretBytes;
+
+use crate::credential::holders::cut_over;
+use crate::generated::provenance::Provenance;
 
 /// The parsed annotation `coffer.dev/check-login`.
 #[derive(Clone)]
@@ -53,6 +57,14 @@ impl PartialEq for Login {
 pub fn awaited_server(object: &ExternalSecret, values: &SecretMap) -> Option<String> {
     let setting = Setting::of(object).ok()?.filter(|it| it.is_after_delivery)?;
     Some(setting.server(values).ok()?.0.host())
+}
+
+/// The end of the password in `target`, if its server takes the next one from there. `wanted` is the target with that.
+pub fn cut_over_of_server(object: &ExternalSecret, target: &Secret, wanted: &Secret) -> Option<CutOver> {
+    let setting = Setting::of(object).ok()?.filter(|it| it.is_after_delivery)?;
+    let password = setting.login(&target.data).ok()?.credential.password;
+    let is_generated = Provenance::of(target, object).is_some_and(|it| it.is_generated() && it.is_in(target));
+    (!password.is_empty()).then(|| cut_over(object, (target, wanted), password, !is_generated))
 }
 
 impl Setting {

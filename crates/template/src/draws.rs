@@ -136,7 +136,8 @@ impl Draws {
     ) -> Fallible<String> {
         let mut hash = digest::Context::new(&SHA256);
         for argument in [Value::Str(context.name.as_bytes())].iter().chain(arguments) {
-            let bytes = format::to_bytes(context, *argument)?;
+            // Stored identifiers have Go's text for nil.
+            let bytes = if argument.is_nil() { &b"<nil>"[..] } else { format::to_bytes(context, *argument)? };
             context.scan(bytes)?;
             hash.update(&(bytes.len() as u64).to_be_bytes());
             hash.update(bytes);

@@ -94,6 +94,8 @@ pub(crate) enum Fault {
     Invalid(String),
     #[error("{0}")]
     ArgumentCount(String),
+    #[error("a value is not valid UTF-8, so JSON and YAML cannot hold it; encode it with b64enc")]
+    NotText,
     #[error(transparent)]
     Limit(#[from] Limit),
     #[error("exceeded the output limit of {} MiB", limits::OUTPUT >> 20)]

@@ -1,6 +1,6 @@
 //! The format string of `printf`: flags, widths and argument indexes.
 
-use super::{Printer, Spec};
+use super::{Printer, Spec, mistake};
 use crate::context::Context;
 use crate::error::Fallible;
 use crate::text::{runes, utf8};
@@ -9,7 +9,7 @@ use crate::value::Value;
 /// Go's bound on a width or precision.
 const MAX_WIDTH: usize = 1_000_000;
 
-/// Implements the template function `printf`, as Go's `fmt.Sprintf`. A mistake in the format is reported in the result.
+/// Implements the template function `printf`, as Go's `fmt.Sprintf`. A mistake in the format is an error.
 pub(crate) fn printf<'a>(context: &Context<'a>, format: &[u8], arguments: &[Value<'a>]) -> Fallible<Vec<u8>> {
     let mut out = Vec::with_capacity(format.len() + 64);
     let printer = Printer { context, out: &mut out };
@@ -40,11 +40,7 @@ impl<'a> Scanner<'_, 'a> {
         self.printer.out.extend_from_slice(self.rest);
 
         if !self.reordered && self.next < self.arguments.len() {
-            for (index, extra) in self.arguments[self.next..].iter().enumerate() {
-                self.printer.push(if index == 0 { "%!(EXTRA " } else { ", " });
-                self.printer.typed(*extra, Spec::plain())?;
-            }
-            self.printer.push(")");
+            return Err(mistake("there are more arguments than verbs"));
         }
         Ok(())
     }
@@ -53,10 +49,8 @@ impl<'a> Scanner<'_, 'a> {
         self.bad_index = false;
         let mut spec = self.flags();
         self.width_and_precision(&mut spec)?;
-        let Some((verb, raw)) = runes(self.rest).next() else {
-            self.printer.push("%!(NOVERB)");
-            return Ok(());
-        };
+        let (verb, raw) =
+            runes(self.rest).next().ok_or_else(|| mistake("a % has no verb; write %% for a percent sign"))?;
         self.rest = &self.rest[raw.len()..];
 
         spec.verb = verb;
@@ -68,11 +62,11 @@ impl<'a> Scanner<'_, 'a> {
         if verb == '%' {
             self.printer.push("%");
         } else if self.bad_index {
-            self.printer.push(&format!("%!{verb}(BADINDEX)"));
+            return Err(mistake("an argument index is invalid"));
         } else if let Some(value) = self.argument() {
             self.printer.value(value, spec, 0)?;
         } else {
-            self.printer.push(&format!("%!{verb}(MISSING)"));
+            return Err(mistake("there are more verbs than arguments"));
         }
         Ok(())
     }
@@ -98,10 +92,9 @@ impl<'a> Scanner<'_, 'a> {
         let mut indexed = self.index()?;
         if self.accept(b'*') {
             indexed = false;
-            let width = self.size_argument();
-            self.printer.push(if width.is_none() { "%!(BADWIDTH)" } else { "" });
-            spec.minus |= width.is_some_and(i64::is_negative);
-            spec.width = width.unwrap_or(0).unsigned_abs() as usize;
+            let width = self.size_argument().ok_or_else(|| mistake("a width is invalid"))?;
+            spec.minus |= width.is_negative();
+            spec.width = width.unsigned_abs() as usize;
         } else if let Some(width) = self.number() {
             spec.width = width;
             self.bad_index |= indexed;
@@ -112,8 +105,8 @@ impl<'a> Scanner<'_, 'a> {
             indexed = self.index()?;
             if self.accept(b'*') {
                 indexed = false;
-                spec.precision = self.size_argument().and_then(|precision| precision.try_into().ok());
-                self.printer.push(if spec.precision.is_none() { "%!(BADPREC)" } else { "" });
+                let precision = self.size_argument().and_then(|precision| precision.try_into().ok());
+                spec.precision = Some(precision.ok_or_else(|| mistake("a precision is invalid"))?);
             } else {
                 spec.precision = self.number().or(Some(0));
             }

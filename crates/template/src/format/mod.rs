@@ -1,4 +1,4 @@
-//! Go's `fmt` package for template values.
+//! Go's `fmt` package for template values. Where Go prints `<nil>` or an error text in place of a value, this fails.
 
 mod directive;
 mod scalar;
@@ -6,7 +6,8 @@ mod scalar;
 pub(crate) use directive::printf;
 
 use crate::context::Context;
-use crate::error::Fallible;
+use crate::error::{Fallible, Fault};
+use crate::execute::NO_VALUE;
 use crate::value::{IntType, Value};
 use crate::{functions, time};
 
@@ -41,6 +42,11 @@ pub(crate) fn print<'a>(context: &Context<'a>, values: &[Value<'a>]) -> Fallible
     Ok(out)
 }
 
+/// The error for a mistake in a format. It quotes nothing of the format, which may be a secret.
+fn mistake(what: &str) -> Fault {
+    format!("the format does not fit: {what}").into()
+}
+
 /// One parsed `printf` directive, such as `%-5d`: its verb and flags.
 #[derive(Clone, Copy, Default)]
 struct Spec {
@@ -72,7 +78,7 @@ impl<'a> Printer<'_, 'a> {
         self.out.extend_from_slice(text.as_bytes());
     }
 
-    /// Prints a value as `spec` says. If the verb does not apply to its type, it prints Go's `%!verb(type=value)`.
+    /// Prints a value as `spec` says. Fails if it is nil, or if the verb does not apply to its type.
     fn value(&mut self, value: Value<'a>, spec: Spec, depth: usize) -> Fallible {
         self.context.visit(depth)?;
         // Quoting and hexadecimal output grow a string at most fivefold.
@@ -85,7 +91,7 @@ impl<'a> Printer<'_, 'a> {
                 self.push(if spec.go_syntax { "interface {}(nil)" } else { "<nil>" });
                 Some(())
             }
-            Value::Missing | Value::Nil => (spec.verb == 'v').then(|| spec.pad(self.out, b"<nil>")),
+            Value::Missing | Value::Nil => return Err(NO_VALUE.into()),
             Value::Str(bytes) => spec.string_as(spec.verb, self.out, bytes),
             _ if "vsqxX".contains(spec.verb)
                 && let Some(text) = string_method(value) =>
@@ -107,22 +113,9 @@ impl<'a> Printer<'_, 'a> {
             Value::Time(_) | Value::Version(_) => None,
         };
 
-        if printed.is_none() {
-            self.push(&format!("%!{}(", spec.verb));
-            self.typed(value, Spec { verb: 'v', ..spec })?;
-            self.push(")");
-        }
-        Ok(())
-    }
-
-    /// Prints `type=value`, as Go does when it reports a mistake in a format.
-    fn typed(&mut self, value: Value<'a>, spec: Spec) -> Fallible {
-        self.push(value.type_name());
-        if value.is_nil() {
-            return Ok(());
-        }
-        self.push("=");
-        self.value(value, spec, 0)
+        printed.ok_or_else(|| {
+            mistake(&format!("a verb does not apply to the type {}; %v prints any value", value.type_name()))
+        })
     }
 
     fn composite(&mut self, value: Value<'a>, spec: Spec, depth: usize) -> Fallible {

@@ -1,5 +1,6 @@
 //! JSON and YAML. Every decoded number is a float, as in Go, but it is printed with its original text.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use coffer_types::Value as Tree;
 use coffer_types::codec::{json, text, yaml};
 
@@ -23,7 +24,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("fromYaml", &[Str], from_yaml),
 ];
 
-/// Replaces an error about invalid input with `fallback`. An exceeded limit remains an error.
+/// Replaces an error about invalid input with `fallback`. An exceeded limit or a binary value remains an error.
 pub(super) fn or_else<'a>(outcome: Outcome<'a>, fallback: Value<'a>) -> Outcome<'a> {
     if let Err(Fault::Invalid(_)) = outcome { Ok(fallback) } else { outcome }
 }
@@ -31,6 +32,7 @@ pub(super) fn or_else<'a>(outcome: Outcome<'a>, fallback: Value<'a>) -> Outcome<
 fn from_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     context.meter.decode_json(arguments[0].bytes())?;
     match json::decode_untyped(numbers::mark_json(arguments[0].bytes()).expose()) {
+        Ok(_) if str::from_utf8(arguments[0].bytes()).is_err() => Err(Fault::NotText),
         Ok(decoded) => import(context, decoded.object, 0),
         Err(error) if error.0.contains("exceeded max depth") => Err(Fault::Depth),
         Err(_) => Err("the value is not valid JSON".into()),
@@ -94,39 +96,58 @@ fn to_pretty_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outc
     encode(context, arguments[0], Style::Pretty)
 }
 
+/// The YAML encoder would round a decoded number, so each passes through it as a word between two marks.
 fn to_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
-    let compact = encode(context, arguments[0], Style::ForYaml)?.bytes();
+    // No document contains its own digest.
+    let hash = digest(&SHA256, to_json(context, arguments)?.bytes());
+    let mark = format!("n{}", data_encoding::HEXLOWER.encode(&hash.as_ref()[..8]));
+    let compact = encode(context, arguments[0], Style::ForYaml(&mark))?.bytes();
     context.meter.decode_json(compact)?;
     let mut out = Vec::new();
     yaml::from_json(compact, &mut out).map_err(|_| Fault::Depth)?;
     out.pop_if(|last| *last == b'\n');
-    context.string(out)
+    context.string(without_marks(&out, mark.as_bytes()))
+}
+
+/// Removes each `mark`, and the quotes that the encoder puts around a marked word in flow style.
+fn without_marks(document: &[u8], mark: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(document.len());
+    let mut copied = 0;
+    let mut marks = memchr::memmem::find_iter(document, mark);
+    while let Some((open, close)) = marks.next().zip(marks.next()) {
+        let quotes = usize::from(document[..open].ends_with(b"\""));
+        out.extend_from_slice(&document[copied..open - quotes]);
+        out.extend_from_slice(&document[open + mark.len()..close]);
+        copied = close + mark.len() + quotes;
+    }
+    out.extend_from_slice(&document[copied..]);
+    out
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Style {
+enum Style<'m> {
     Compact,
     Pretty,
     /// Compact JSON that does not escape `<`, `>` and `&`.
     Raw,
-    /// Compact JSON in which a number is a string if the YAML encoder would round it.
-    ForYaml,
+    /// Compact JSON in which a decoded number is a string that begins and ends with this mark.
+    ForYaml(&'m str),
 }
 
-fn encode<'a>(context: &'a Context<'a>, value: Value<'a>, style: Style) -> Outcome<'a> {
+fn encode<'a>(context: &'a Context<'a>, value: Value<'a>, style: Style<'_>) -> Outcome<'a> {
     let mut encoder = Encoder { context, style, out: Vec::with_capacity(128) };
     let result = encoder.value(value, 0);
     let encoded = context.string(encoder.out)?;
     result.map(|()| encoded)
 }
 
-struct Encoder<'a> {
+struct Encoder<'a, 'm> {
     context: &'a Context<'a>,
-    style: Style,
+    style: Style<'m>,
     out: Vec<u8>,
 }
 
-impl<'a> Encoder<'a> {
+impl<'a> Encoder<'a, '_> {
     fn value(&mut self, value: Value<'a>, depth: usize) -> Fallible {
         self.context.visit(depth)?;
         self.context.fits(self.out.len() + 6 * value.bytes().len())?;
@@ -135,12 +156,13 @@ impl<'a> Encoder<'a> {
             Value::List(list) if list.nil => self.out.extend_from_slice(b"null"),
             Value::Bool(_) => format::write(self.context, &mut self.out, value)?,
             Value::Int(number, _) => text::int(&mut self.out, number),
-            Value::Float(_, Some(text)) if self.style == Style::ForYaml && numbers::is_too_long(text) => {
-                self.string(text.as_bytes())
+            Value::Float(_, Some(text)) if let Style::ForYaml(mark) = self.style => {
+                self.context.append(&mut self.out, format!("\"{mark}{text}{mark}\"").as_bytes())?
             }
             Value::Float(_, Some(text)) => self.context.append(&mut self.out, text.as_bytes())?,
             Value::Float(number, _) if number.is_finite() => text::float(&mut self.out, number),
             Value::Float(_, _) => return Err("json: unsupported value: the number is not finite".into()),
+            Value::Str(bytes) if str::from_utf8(bytes).is_err() => return Err(Fault::NotText),
             Value::Str(bytes) => self.string(bytes),
             Value::Time(time) => self.string(time.format("2006-01-02T15:04:05.999999999Z07:00").as_bytes()),
             Value::Version(_) => self.string(format::to_bytes(self.context, value)?),

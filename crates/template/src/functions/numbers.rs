@@ -13,7 +13,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("int64", &[Any], |_, a| Ok(Value::from_int64(to_int(in_range(a[0])?)))),
     function("float64", &[Any], |_, a| Ok(Value::from_float(to_float(a[0])))),
     function("toDecimal", &[Any], |c, a| {
-        Ok(Value::from_int64(i64::from_str_radix(&utf8(format::to_bytes(c, a[0])?), 8).unwrap_or(0)))
+        let digits = if a[0].is_nil() { &[][..] } else { format::to_bytes(c, a[0])? };
+        Ok(Value::from_int64(i64::from_str_radix(&utf8(digits), 8).unwrap_or(0)))
     }),
     function("add1", &[Any], |_, a| Ok(Value::from_int64(to_int(a[0]).wrapping_add(1)))),
     variadic("add", &[], Any, |_, a| fold(a, i64::wrapping_add)),

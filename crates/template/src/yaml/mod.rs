@@ -50,7 +50,7 @@ pub fn to_json(document: &[u8]) -> Result<serde_json::Value, InvalidDocument> {
 }
 
 /// [`to_json`] for the output of a template. A scalar that `is_inserted` becomes a string if it would lose a digit as
-/// a number, such as `007`. Those that the template's author has written follow YAML's rules.
+/// a number, such as `007`. So does any number that 64 bits cannot hold. The others follow YAML's rules.
 pub fn rendered_to_json(
     document: &[u8],
     is_inserted: impl Fn(&str) -> bool,

@@ -29,11 +29,14 @@ pub(crate) fn mark_numbers(document: &[u8]) -> SecretBytes {
     })
 }
 
-/// Makes a string of each scalar that `is_selected` and that would lose a digit as a number.
+/// Makes a string of each number that is too long, and of each scalar such as `007` that `is_selected`.
 pub(super) fn quote_inexact(document: &[u8], is_selected: impl Fn(&str) -> bool) -> SecretBytes {
     replace(document, &[], |word| {
-        let is_inexact = is_numeric(word) && (!numbers::is_number(word) || numbers::is_too_long(word));
-        (is_inexact && is_selected(word)).then(|| quoted(word))
+        let is_inexact = match numbers::is_number(word) {
+            true => numbers::is_too_long(word),
+            false => is_numeric(word) && is_selected(word),
+        };
+        is_inexact.then(|| quoted(word))
     })
 }
 

@@ -45,8 +45,26 @@ fn no_error_or_placeholder_becomes_a_value() {
         r#"{{ index (dict) "a" }}"#,
         r#"{{ index (dict) "a" | urlquery }}"#,
         r#"{{ fromJson "12345678901234567891" | int64 }}"#,
+        r#"{{ printf "app:%s" (fromJson "null") }}"#,
+        r#"{{ printf "%v" (fromJson "null") }}"#,
+        r#"{{ fromJson "null" | toString | b64enc }}"#,
+        r#"{{ print "a" (fromJson "null") }}"#,
+        r#"{{ println (fromJson "null") }}"#,
+        r#"{{ printf "%s" (fromJson "1.10") }}"#,
+        r#"{{ printf "%d" .password }}"#,
+        r#"{{ printf "%d" (list 1 .password) }}"#,
+        r#"{{ printf "%s:%s" .password }}"#,
+        r#"{{ printf "a" .password }}"#,
+        r#"{{ printf (print .password "%") }}"#,
+        r#"{{ printf "%[2]s" .password }}"#,
+        r#"{{ printf "%*s" .password .a }}"#,
+        r#"{{ printf "%.*s" .password .a }}"#,
+        r#"{{ print .password "\xff" | toJson }}"#,
+        r#"{{ dict "a" "\xff" | toYaml }}"#,
+        r#"{{ fromJson "\"\xff\"" | default "d" }}"#,
     ] {
-        assert!(render(source).is_err_and(|error| !error.is_parse()), "{source}");
+        let error = render(source).expect_err(source);
+        assert!(!error.is_parse() && !error.to_string().contains("CANARY"), "{source}");
     }
     for source in [
         r#"{{ fromJson "{" | default "d" }}"#,
@@ -71,7 +89,13 @@ fn a_decoded_number_keeps_its_text() {
         ("$y.c", "007"),
         ("index $y `5`", "x"),
         ("toJson $j", json),
-        ("pick $j `a` `d` | toYaml", "a: \"12345678901234567891\"\nd: 1234567890123456789"),
+        ("pick $j `a` `d` | toYaml", "a: 12345678901234567891\nd: 1234567890123456789"),
+        ("toYaml $j.b", "- 0.10\n- 12345678"),
+        ("toYaml $j | fromYaml | toJson", json),
+        ("list (fromJson `-1.0E+3`) `1.10` | toYaml", "- -1.0E+3\n- \"1.10\""),
+        ("first $j.b | toYaml", "0.10"),
+        ("print 1 2 `a` (first $j.b)", "1 2a0.10"),
+        ("list `<&>` (first $j.b) | toRawJson", r#"["<&>",0.10]"#),
         ("eq (first $j.b) 0.1", "true"),
         ("printf `%.1f` (first $j.b)", "0.1"),
     ] {
@@ -79,6 +103,13 @@ fn a_decoded_number_keeps_its_text() {
             format!("{{{{ $j := fromJson `{json}` }}}}{{{{ $y := fromYaml `{yaml}` }}}}{{{{ {action} }}}}");
         assert_eq!(render(&source).as_deref(), Ok(expected), "{action}");
     }
+}
+
+#[test]
+fn a_long_number_from_to_yaml_is_not_rounded_in_a_manifest() {
+    let document = render("{{ fromJson `[123456789012345678901, 5]` | toYaml }}").unwrap();
+    let decoded = yaml::rendered_to_json(document.as_bytes(), |_| false);
+    assert_eq!(decoded, Ok(serde_json::json!(["123456789012345678901", 5])));
 }
 
 #[test]

@@ -41,6 +41,8 @@ fn compare(name: &str, at_least: usize, differs: impl Fn(&str, &Value) -> Option
 
 /// Many generated templates decode arbitrary text or print nil. Go goes on with a wrong value, and Coffer fails.
 const STRICTER: [&str; 2] = ["the value is not valid base", "there is no value to print"];
+/// Errors that Coffer may give only where Go's output has the text beside them.
+const REPLACED: [(&str, &str); 2] = [("the format does not fit", "%!"), ("not valid UTF-8", "\\ufffd")];
 
 /// Output must be equal. An error must be a parse error in both, or have the same line and column.
 fn compare_renders(name: &str, at_least: usize, engine: &Engine, data: Data<'_>) {
@@ -54,7 +56,11 @@ fn compare_renders(name: &str, at_least: usize, engine: &Engine, data: Data<'_>)
         }
         Err(error) => {
             let position = format!("template: t:{}:{}:", error.line(), error.column());
-            let is_stricter = name == "generated" && STRICTER.iter().any(|it| error.to_string().contains(it));
+            let says = |text: &str| error.to_string().contains(text);
+            let has_printed = |text: &str| record["out"].as_str().is_none_or(|out| out.contains(text));
+            let is_stricter = name == "generated"
+                && (STRICTER.into_iter().any(says)
+                    || REPLACED.into_iter().any(|(ours, theirs)| says(ours) && has_printed(theirs)));
             let same = match record["runError"].as_str() {
                 _ if is_stricter => record["parseError"].is_null(),
                 Some(recorded) => !error.is_parse() && recorded.starts_with(&position),

@@ -57,6 +57,11 @@ pub(crate) fn string(text: &str) -> Option<String> {
     serde_json::from_str(text).ok()
 }
 
+/// Whether `selected` has U+FFFD, plain or escaped. If it is a part of a document that is not UTF-8, it has lost bytes.
+pub(crate) fn has_replacement(selected: &str) -> bool {
+    selected.contains(char::REPLACEMENT_CHARACTER) || selected.contains("\\ufffd")
+}
+
 /// The last member of this name, as Go's decoder keeps it.
 pub(crate) fn member<'a>(members: &'a [(String, &'a RawValue)], name: &str) -> Option<&'a RawValue> {
     members.iter().rev().find(|(key, _)| key == name).map(|(_, value)| *value)

@@ -239,7 +239,8 @@ fn rewrite(
                 Ok(output) if KEY_LIMIT < output.expose().len() => return Err(on_key(key, KEY_TOO_LONG)),
                 Ok(output) => {
                     meter.keep(output.len().saturating_sub(key.len()))?;
-                    let name = String::from_utf8_lossy(output.expose()).into_owned();
+                    let name = String::from_utf8(output.expose().to_vec())
+                        .map_err(|_| on_key(key, "the new name is not valid UTF-8"))?;
                     check_transformed(key, &name).map_err(|why| on_key(key, why))?;
                     name
                 }

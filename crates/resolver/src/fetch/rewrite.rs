@@ -93,7 +93,8 @@ fn transform(engine: &Engine, template: &[u8], map: SecretMap) -> Result<SecretM
         let data = SecretMap::from([("value".to_owned(), SecretBytes::from(key.to_owned()))]);
         let rendered = engine.render("transform", template, Data::Flat(&data));
         let failed = |why| invalid(format!("failed to execute template for key {key:?}: {why}"));
-        let name = text(&rendered.map_err(|error| failed(error.to_string()))?);
+        let rendered = rendered.map_err(|error| failed(error.to_string()))?;
+        let name = text(&rendered).map_err(|why| failed(why.to_owned()))?;
         check_transformed(key, &name).map_err(|why| failed(why.to_owned()))?;
         Ok(name)
     })

@@ -65,7 +65,7 @@ impl Inputs<'_> {
             self.apply_template(&mut object, template)?;
         } else {
             let steps = if self.kind.kind == "ConfigMap" { DATA } else { SPEC_DATA };
-            *path::get_or_create(&mut object, steps, &mut 0)? = texts(self.data).collect();
+            *path::get_or_create(&mut object, steps, &mut 0)? = texts(self.data)?.into_iter().collect();
         }
 
         // Set last, so that no template can redirect the write.
@@ -108,7 +108,7 @@ impl Inputs<'_> {
             None => (!part.is_document && part.target.eq_ignore_ascii_case("spec")).then_some(SPEC),
         };
         if let Some(map) = map {
-            return insert(object, map, texts(&part.entries(&meter, output, self.data)?));
+            return insert(object, map, texts(&part.entries(&meter, output, self.data)?)?);
         }
 
         let value = if part.is_document {
@@ -116,7 +116,8 @@ impl Inputs<'_> {
                 .map_err(|why| format!("could not unmarshal template YAML: {why}"))?
         } else {
             let decoded = part.decode(Some(part.key), output)?;
-            document(&meter, &decoded, self.data)?.unwrap_or_else(|_| text(&decoded).into())
+            let text = text(&decoded)?;
+            document(&meter, &decoded, self.data)?.unwrap_or_else(|_| text.into())
         };
 
         let steps = path::parse(part.target)?;
@@ -145,8 +146,8 @@ fn document(
     Ok(yaml::rendered_to_json(text.expose(), |scalar| inserted.contains(scalar.as_bytes())))
 }
 
-fn texts(data: &SecretMap) -> impl Iterator<Item = (String, String)> {
-    data.iter().map(|(key, value)| (key.clone(), text(value)))
+fn texts(data: &SecretMap) -> Result<Vec<(String, String)>, &'static str> {
+    data.iter().map(|(key, value)| Ok((key.clone(), text(value)?))).collect()
 }
 
 fn insert(

@@ -167,14 +167,18 @@ impl Rendered {
             Section::Labels => &mut self.labels,
             Section::Annotations => &mut self.annotations,
         };
-        map.extend(entries.into_iter().map(|(key, value)| (key, text(&value))));
+        for (key, value) in entries {
+            map.insert(key, text(&value)?);
+        }
         Ok(())
     }
 }
 
-/// Converts a value for a string field, such as a label. Invalid UTF-8 is replaced.
-pub(crate) fn text(value: &SecretBytes) -> String {
-    String::from_utf8_lossy(value.expose()).into_owned()
+/// Converts a value for a string field, such as a label. Fails unless it is UTF-8.
+pub(crate) fn text(value: &SecretBytes) -> Result<String, &'static str> {
+    str::from_utf8(value.expose())
+        .map(str::to_owned)
+        .map_err(|_| "a value for a text field is not valid UTF-8; encode it with b64enc in a template")
 }
 
 /// Renders `template` with the fetched values `data` into a Secret's keys, labels and annotations. The result does not

@@ -16,7 +16,7 @@ use crate::contract::{
     SecretMap, SecretsClient, Validation, config,
 };
 use crate::pattern::NamePattern;
-use crate::{go_json, strategies};
+use crate::strategies;
 
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 /// The label selector that leaves out the Secrets that Coffer keeps for itself, such as copies of replaced values.
@@ -91,7 +91,7 @@ impl SecretsClient for Client {
             let keep = |secret: Secret| {
                 let name = &secret.metadata.name;
                 if unread.contains(name) {
-                    found.insert(name.clone(), go_json::object(&secret.values()?, false))?;
+                    found.insert(name.clone(), secret.to_json()?)?;
                     unread.remove(name);
                 }
                 Ok(())
@@ -105,7 +105,7 @@ impl SecretsClient for Client {
         }
         for name in unread {
             if let Some(secret) = self.get(&self.namespace, &name).await? {
-                found.insert(name, go_json::object(&secret.values()?, false))?;
+                found.insert(name, secret.to_json()?)?;
             }
         }
         let values = strategies::convert_keys(&find.conversion, found.into_map()).map_err(config)?;

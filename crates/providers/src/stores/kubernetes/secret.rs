@@ -108,6 +108,23 @@ impl Secret {
         self.data.iter().map(|(key, value)| Ok((key.clone(), decode(value)?))).collect()
     }
 
+    /// All data as a JSON object of strings, which cannot hold a binary value.
+    pub(super) fn to_json(&self) -> Result<SecretBytes> {
+        let values = self.values()?;
+        match binary_key(&values) {
+            Some(key) => Err(self.not_text(key)),
+            None => Ok(go_json::object(&values, false)),
+        }
+    }
+
+    fn not_text(&self, key: &str) -> ProviderError {
+        config(format!(
+            "the key {key:?} of secret {:?} is not valid UTF-8, so it has no JSON form; read it with that key as \
+             the property, or with an extract of the whole secret",
+            self.metadata.name
+        ))
+    }
+
     /// All data, one key, or `KEY.PATH` into a JSON value.
     pub(super) fn data_value(
         &self,
@@ -115,14 +132,19 @@ impl Secret {
         missing: impl Fn() -> ProviderError,
     ) -> Result<SecretBytes> {
         if property.is_empty() {
-            return Ok(go_json::object(&self.values()?, false));
+            return self.to_json();
         }
         if let Some(value) = self.data.get(property) {
             return decode(value);
         }
         let (key, path) = property.split_once('.').ok_or_else(&missing)?;
         let value = self.data.get(key).filter(|_| !path.is_empty()).ok_or_else(&missing)?;
-        property::require(&String::from_utf8_lossy(decode(value)?.expose()), path, missing).map(Into::into)
+        let value = decode(value)?;
+        let found = property::require(&String::from_utf8_lossy(value.expose()), path, missing)?;
+        if str::from_utf8(value.expose()).is_err() && json::has_replacement(&found) {
+            return Err(self.not_text(key));
+        }
+        Ok(found.into())
     }
 
     /// All metadata, `labels`, `annotations`, `labels.KEY`, or a path into the value of one.
@@ -164,6 +186,9 @@ impl Secret {
         let found = found.ok_or_else(|| {
             config(format!("property {property} does not exist in key {}", remote.key)).absent()
         })?;
+        if let Some(key) = binary_key(&values).filter(|_| json::has_replacement(&found)) {
+            return Err(self.not_text(key));
+        }
         unquoted_members(found.trim())
             .ok_or_else(|| config("failed to unmarshal secret: invalid JSON format"))
     }
@@ -179,6 +204,11 @@ impl Secret {
 pub(super) fn resource_version(body: &SecretBytes) -> String {
     let version = Secret::parse(body).unwrap_or_default().metadata.resource_version;
     if version.bytes().all(|byte| byte.is_ascii_digit()) { version } else { String::new() }
+}
+
+/// The first key whose value is not UTF-8.
+fn binary_key(values: &SecretMap) -> Option<&str> {
+    values.iter().find(|(_, value)| str::from_utf8(value.expose()).is_err()).map(|(key, _)| key.as_str())
 }
 
 fn unquoted_members(object: &str) -> Option<SecretMap> {

@@ -346,7 +346,9 @@ impl Templates {
         }
         if (self.dialect, part) == (Dialect::Credential, "url") {
             for value in data.values_mut().flat_map(SecretMap::values_mut) {
-                *value = crate::https::escape(&String::from_utf8_lossy(value.expose())).into();
+                *value = percent_encoding::percent_encode(value.expose(), crate::https::RESERVED)
+                    .to_string()
+                    .into();
             }
         }
         let rendered =

@@ -62,8 +62,12 @@ fn select(body: &SecretBytes, path: &str) -> Result<String> {
     serde_json::from_str::<serde_json::Value>(&text).map_err(|error| {
         failure(&format!("failed to parse response json: line {} column {}", error.line(), error.column()))
     })?;
-    jsonpath::get(path, text.trim())
-        .map_err(|error| failure(&format!("failed to get response path: {error}")))
+    let selected = jsonpath::get(path, text.trim())
+        .map_err(|error| failure(&format!("failed to get response path: {error}")))?;
+    if str::from_utf8(body.expose()).is_err() && json::has_replacement(&selected) {
+        return Err(ProviderError::config("the selected part of the response is not valid UTF-8"));
+    }
+    Ok(selected)
 }
 
 fn bytes(value: &str) -> Result<SecretBytes> {
@@ -72,4 +76,16 @@ fn bytes(value: &str) -> Result<SecretBytes> {
 
 fn failure(message: &str) -> ProviderError {
     ProviderError::retryable(message.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_that_are_not_text_are_never_replaced() {
+        let body = SecretBytes::new(b"{\"a\":\"\xe9\",\"b\":\"ok\"}".to_vec());
+        assert!(value(&body, "$.a").is_err() && map(&body, "").is_err());
+        assert_eq!(value(&body, "$.b").unwrap().expose(), b"ok");
+    }
 }

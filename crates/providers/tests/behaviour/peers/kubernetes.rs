@@ -28,7 +28,7 @@ async fn passes_the_suite_and_follows_esos_rules() {
     suite::run(&remote.world, &remote).await;
 
     let clients = remote.world.open("kubernetes", &remote.spec()).await.unwrap();
-    assert_eq!(read(&clients, "binary", "").await.unwrap(), r#"{"value":"\u0000\ufffd\ufffd\n"}"#);
+    assert!(read(&clients, "binary", "").await.unwrap_err().to_string().contains("not valid UTF-8"));
     each_credential_works(&remote).await;
     labels_are_merged_extracted_and_searched(&remote, &clients).await;
     only_a_cluster_store_pushes_to_another_namespace(&remote, &clients).await;
@@ -328,8 +328,8 @@ async fn find_pages_past_large_secrets(remote: &Remote, clients: &Clients) {
         let value = vec![b'x'; if index < 13 { 1_000_000 } else { 1 }];
         push(clients, &push_ref(&format!("filler{index}"), "value"), &value).await.unwrap();
     }
-    let found = clients.reader.get_all_secrets(&remote.find("^(binary|whole)$")).await.unwrap();
-    assert_eq!(Vec::from_iter(found.keys()), ["binary", "whole"]);
+    let found = clients.reader.get_all_secrets(&remote.find("^(empty|whole)$")).await.unwrap();
+    assert_eq!(Vec::from_iter(found.keys()), ["empty", "whole"]);
     assert_eq!(clients.reader.get_all_secrets(&remote.find("^filler[2-4].$")).await.unwrap().len(), 30);
 }
 

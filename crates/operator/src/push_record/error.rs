@@ -30,6 +30,11 @@ pub(crate) enum Refusal {
     )]
     Unmarked(Box<Address>),
     #[error(
+        "{0} would be added to a secret not managed by external-secrets; add the marker \
+         managed-by=external-secrets to that secret, or use another remote key"
+    )]
+    InUnmarked(Box<Address>),
+    #[error(
         "{0} exists and was not written by this PushSecret, and the store does not return it for a copy; to \
          overwrite it, add the annotation {ADOPT}: \"true\"; to keep it, use updatePolicy IfNotExists"
     )]

@@ -54,6 +54,8 @@ pub(crate) struct Receipt {
     pub(crate) version: Option<String>,
     /// In a store without versions, the keyed fingerprint of the written value, or "" if that could not be read back.
     pub(crate) fingerprint: Option<String>,
+    /// The fingerprint of the value that a read returned after the write, if `fingerprint` is of another form of it.
+    pub(crate) returned: Option<String>,
     /// What distinguishes the remote secret from a recreated one of the same name, if the store has such an ID.
     pub(crate) identity: Option<String>,
     /// The version of the store object at the last push.
@@ -166,6 +168,7 @@ impl Receipt {
             request: None,
             version: None,
             fingerprint: None,
+            returned: None,
             identity: None,
             store_version: None,
             recognized: false,

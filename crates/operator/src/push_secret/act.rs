@@ -319,6 +319,9 @@ impl Actor<'_, '_> {
         let version = if receipt.version.is_some() { remote.version(entry).await } else { String::new() };
         let is_new = !version.is_empty() && receipt.version.as_ref() != Some(&version);
         let is_unsure = receipt.vouches() && remote.compares() && !remote.shows_changes();
+        // A value that this push has skipped without seeing it may be someone's edit.
+        let reads_back = is_unsure && target.way_back == Some(WayBack::Copy) && !target.has(Content::Sent);
+        let returned = if reads_back { Box::pin(self.returned(&remote, target)).await } else { None };
         if is_new || is_unsure {
             // Someone else may have written that version.
             let is_equal = is_new && !remote.recognizes(target)
@@ -326,6 +329,9 @@ impl Actor<'_, '_> {
                     .inspect(entry, &target.location, Some(&target.secret))
                     .await
                     .is_ok_and(|it| it.content == Content::Equal);
+            if reads_back {
+                receipt.returned = returned.filter(|_| is_equal || !receipt.recognized);
+            }
             receipt.recognized = is_unsure && is_equal;
             receipt.version = (is_new && is_equal).then_some(version).or(receipt.version);
         }
@@ -341,6 +347,13 @@ impl Actor<'_, '_> {
         }
         self.status.ledger.put(receipt);
         result.map_err(|error| remote.write_failed(entry, error))
+    }
+
+    /// The fingerprint of what a read returns for `target`. `None` if that fails, or gives exactly what was sent.
+    async fn returned(&self, remote: &Remote, target: &Target) -> Option<String> {
+        let value = remote.value(&target.next.entry).await.ok()??;
+        let returned = fingerprint::of(&self.status.all.shared, &self.stores.object.meta.uid, value).await;
+        returned.filter(|it| Some(it) != target.next.fingerprint.as_ref())
     }
 
     /// The fingerprint of the value that `target` has just got. `None` if reading it back fails, or somebody else may
@@ -546,6 +559,7 @@ fn next_receipt(target: &Target, ownership: Ownership) -> Receipt {
         receipt.version = receipt.version.map(|unknown| prior.version.clone().unwrap_or(unknown));
         receipt.identity = prior.identity.clone();
         receipt.recognized = prior.recognized;
+        receipt.returned = prior.returned.clone();
     }
     receipt
 }

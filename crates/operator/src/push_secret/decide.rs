@@ -142,6 +142,7 @@ fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored
         }
         Content::Unknown if !object.replaces() => return Err(Refusal::MayExist(address())),
         _ if target.value == Value::Erased => return Err(Refusal::Erased(address())),
+        Content::Absent if marker == Marker::Missing => return Err(Refusal::InUnmarked(address())),
         Content::Absent => {
             return write_without_backup(if ownership_now.is_written() { ownership_now } else { Created });
         }

@@ -20,7 +20,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::decide::{exists, has_same_settings, stays};
 use super::locks::Locks;
 use super::observed::{
-    Content, Fingerprinted, Marker, Observed, Occasion, Stored, Target, Unwanted, User, Value,
+    Content, Fingerprinted, Marker, Observed, Occasion, Stored, Target, Unwanted, User, Value, WayBack,
 };
 use super::remote::Remote;
 use super::source::Source;
@@ -362,7 +362,8 @@ impl<'a> Observer<'a> {
         let can_tell = remote.shows_changes()
             || is_recognized
             || target.next.version.is_some() && !object.adopts()
-            || prior.is_some_and(|it| it.identity.is_some());
+            || target.way_back == Some(WayBack::Copy) && !object.adopts()
+            || prior.is_some_and(|it| it.identity.is_some() || it.returned.is_some());
         if may_skip_read && !can_tell && (has_written || !remote.compares()) {
             return Ok(UNREAD);
         }
@@ -376,6 +377,8 @@ impl<'a> Observer<'a> {
             stored.content = match prior {
                 None if stays && remote.lacks_value(entry).await? => Content::Valueless,
                 Some(prior) if !stays && remote.is_recreated(prior).await? => Content::Recreated,
+                // Such a store may return other bytes for each read, so a repeated push does not act on a difference.
+                Some(_) if was_sent && !is_recognized => Content::Different,
                 Some(prior) if !stays => self.compare(remote, prior, entry).await?,
                 _ => Content::Different,
             };
@@ -424,18 +427,24 @@ impl<'a> Observer<'a> {
 
     /// Classifies a remote value that neither the store's versions nor the source explain.
     async fn compare_fingerprint(&self, remote: &Remote, receipt: &Receipt) -> Result<Content, Error> {
-        if !receipt.vouches() || !(remote.shows_changes() || receipt.recognized) {
+        if !receipt.vouches() || !remote.compares() {
             return Ok(Content::Different);
         }
-        let Some(value) = remote.value(&receipt.entry).await? else { return Ok(Content::Different) };
-        let Some((shared, recorded)) = self.operator.zip(receipt.fingerprint.as_ref()) else {
-            return Ok(Content::Unproven);
+        let has_returned = remote.shows_changes() || receipt.recognized || receipt.returned.is_some();
+        let value = match remote.value(&receipt.entry).await {
+            // The inspection has just succeeded, so the store's reads do not lead to pushed values.
+            Err(Error::Read(_)) if !has_returned => None,
+            value => value?,
         };
+        let Some(value) = value else { return Ok(Content::Different) };
+        let Some(shared) = self.operator else { return Ok(Content::Unproven) };
+
         let present = fingerprint::of(shared, &self.stores.object.meta.uid, value).await;
-        Ok(match present.and_then(|it| fingerprint::compare(&it, recorded)) {
+        let recorded = receipt.fingerprint.iter().chain(&receipt.returned);
+        Ok(match recorded.filter_map(|it| fingerprint::compare(present.as_deref()?, it)).max() {
             Some(true) => Content::Unchanged,
-            Some(false) => Content::Changed,
-            None => Content::Unproven,
+            Some(false) if has_returned => Content::Changed,
+            _ => Content::Unproven,
         })
     }
 
@@ -565,7 +574,7 @@ impl<'a> Observer<'a> {
         let (Some(remote), Some(at)) = (self.stores.route(receipt).await?, &receipt.location) else {
             return Ok(None);
         };
-        let shows_changes = remote.shows_changes() || receipt.recognized;
+        let shows_changes = remote.shows_changes() || receipt.recognized || receipt.returned.is_some();
         let mut stored = match remote.inspect(&receipt.entry, at, source).await {
             Err(error) if !is_transient(&error) && !shows_changes && receipt.vouches() => UNREAD,
             // The value can no longer be decoded, and no retry would show more.

@@ -124,13 +124,14 @@ impl Remote {
         let found = found.map_err(Error::Inspect)?;
 
         let content = match found {
-            Found::Absent => Content::Absent,
+            Found::Absent | Found::AbsentInUnmarked => Content::Absent,
             Found::Unknown => Content::Unknown,
             Found::Equal | Found::Marked { equal: true } if source.is_some() => Content::Equal,
             _ => Content::Different,
         };
         let marker = match found {
             Found::Marked { .. } => Marker::Present,
+            Found::AbsentInUnmarked => Marker::Missing,
             Found::Foreign
                 if guards::with_built_in(&self.provider).any(|it| it.requires_marker(&at.address)) =>
             {

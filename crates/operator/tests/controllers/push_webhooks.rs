@@ -22,6 +22,8 @@ struct Endpoint {
     read_status: Option<u16>,
     /// The status that every write gets after it has taken effect.
     write_status: Option<u16>,
+    /// Changes the form in which a value is returned.
+    reprint: Option<fn(&str) -> String>,
 }
 
 struct Hook {
@@ -43,7 +45,9 @@ impl Hook {
                 return (endpoint.write_status.unwrap_or(200), Json::Null);
             }
             match (endpoint.read_status, endpoint.values.get(path)) {
-                (None, Some(value)) => (200, json!({"value": value})),
+                (None, Some(value)) => {
+                    (200, json!({"value": endpoint.reprint.map_or_else(|| value.clone(), |it| it(value))}))
+                }
                 (status, _) => (status.unwrap_or(404), Json::Null),
             }
         };
@@ -121,6 +125,28 @@ async fn an_edit_that_the_webhook_returns_is_copied() {
         hook.world.pass(seconds(70)).await;
         hook.expect(if is_source_changed { "3" } else { "2" }, "True Synced");
         assert_eq!(hook.copies(), ["by hand"]);
+    }
+}
+
+#[tokio::test]
+async fn an_edit_is_copied_although_the_endpoint_returns_values_in_another_form() {
+    let forms: [fn(&str) -> String; 2] = [|value| value.replace(':', ": "), |value| format!("value={value}")];
+    for reprint in forms {
+        let hook = Hook::start(BOTH_KEYS, "", None).await;
+        hook.endpoint.lock().reprint = Some(reprint);
+        // If the form has changed since the last push, as here, the PushSecret's own values may be copied.
+        hook.source(r#"{"pw":"0"}"#, "").await;
+        hook.source(r#"{"pw":"1"}"#, "").await;
+        let copies =
+            || Vec::from_iter(hook.world.api.all(SECRETS).iter().map(|it| it["data"]["p.0"].clone()));
+        let before = copies();
+        hook.source(r#"{"pw":"2"}"#, "").await;
+        assert_eq!(copies(), before, "its own value needs no copy");
+
+        hook.edit_by_hand().await;
+        hook.source(r#"{"pw":"3"}"#, "").await;
+        hook.expect(r#"{"pw":"3"}"#, "True Synced");
+        assert!(copies().contains(&json!(encode(&reprint("by hand")))), "{:?}", copies());
     }
 }
 

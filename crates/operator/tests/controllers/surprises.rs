@@ -10,6 +10,7 @@ use coffer_providers::contract::{Ambient, StaticEnvironment};
 use http::Method;
 use serde_json::{Value as Json, json};
 
+use crate::push_world::{PUSHES, push_secret, source_key};
 use crate::world::{
     ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, generated, ready, rehearse,
     remote_key, seconds, with,
@@ -362,6 +363,21 @@ async fn a_manifest_that_cannot_be_honoured_is_planned_and_keeps_its_secret() {
             json!({"template": {"data": {"a": "{{ index . `prod-pw` | b64dec }}"}}}),
             "not valid base64",
         ),
+        (
+            "target",
+            json!({"template": {"data": {"a": "{{ index . `prod-pw` | printf `%d` }}"}}}),
+            "the format does not fit",
+        ),
+        (
+            "target",
+            json!({"template": {"data": {"a": "{{ fromJson `null` | toString }}"}}}),
+            "no value to print",
+        ),
+        (
+            "target",
+            json!({"template": {"metadata": {"annotations": {"a": "{{ b64dec `/w==` }}"}}}}),
+            "not valid UTF-8",
+        ),
     ] {
         let mut world = World::new();
         let operator = start(&mut world, json!({"fake": {"data": data}}), |_| (500, Json::Null)).await;
@@ -452,4 +468,59 @@ async fn a_changed_type_has_a_remedy_that_works() {
     world.pass(seconds(10)).await;
     assert_eq!(contents(world.secret("es")), "k=v");
     assert_eq!(world.api.get(SECRETS, "ns", "es").unwrap()["type"], "example.com/new");
+}
+
+#[tokio::test]
+async fn a_binary_value_of_a_kubernetes_store_is_exact_or_fails() {
+    let data =
+        |property: &str| json!([{"secretKey": "a", "remoteRef": {"key": "bin", "property": property}}]);
+    for (field, entries, is_delivered) in [
+        ("data", data(""), false),
+        ("data", data("json.bad"), false),
+        ("dataFrom", json!([{"find": {"name": {"regexp": "bin"}}}]), false),
+        ("dataFrom", json!([{"extract": {"key": "bin", "property": "json"}}]), false),
+        ("data", data("json.good"), true),
+        ("data", data("json"), true),
+    ] {
+        let respond = |request: &Request| {
+            // The value is `{"bad":"\xff","good":"1"}`.
+            let data = json!({"json": "eyJiYWQiOiL/IiwiZ29vZCI6IjEifQ=="});
+            let secret = json!({"kind": "Secret", "metadata": {"name": "bin"}, "data": data});
+            let is_list = request.uri().path().ends_with("/secrets");
+            (
+                200,
+                if is_list {
+                    json!({"kind": "SecretList", "metadata": {}, "items": [secret]})
+                } else {
+                    secret
+                },
+            )
+        };
+        let mut world = World::new();
+        let _operator = start(&mut world, kubernetes(), respond).await;
+        world.api.put(ES, "ns", "es", with(external_secret("s", "1h", &[]), field, entries.clone()));
+        world.pass(seconds(15)).await;
+
+        let events = world.events("es");
+        assert_eq!(world.api.get(SECRETS, "ns", "es").is_some(), is_delivered, "{entries}: {events}");
+        assert_eq!(events.contains("not valid UTF-8"), !is_delivered, "{entries}: {events}");
+    }
+}
+
+#[tokio::test]
+async fn a_plan_blocks_a_new_property_in_a_vault_secret_without_the_marker() {
+    let respond = |request: &Request| {
+        assert_eq!(request.method(), Method::GET);
+        (200, json!({"data": {"data": {"old": "x"}, "metadata": {"version": 1}, "current_version": 1}}))
+    };
+    let mut world = World::new();
+    start(&mut world, vault("v2"), respond).await.end().await;
+    world.api.put(SECRETS, "ns", "source", json!({"data": {"a": encode("1")}}));
+    world.api.put(PUSHES, "ns", "p", push_secret(&[source_key("a").to("k").property("new")]));
+
+    let mut config = world.config("plan");
+    config.providers = coffer_providers::all();
+    let effect = rehearse(config).await.unwrap().push_secrets.remove(0).push.remove(0);
+    assert_eq!(effect.action.to_string(), "blocked", "{}", effect.detail);
+    assert!(effect.detail.contains("add the marker"), "{}", effect.detail);
 }

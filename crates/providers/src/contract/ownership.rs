@@ -87,6 +87,8 @@ impl std::fmt::Display for Address {
 pub enum Found {
     /// Nothing that a push would replace.
     Absent,
+    /// Nothing that a push would replace, but the secret around the property lacks the marker that a write needs.
+    AbsentInUnmarked,
     /// A value with the provider's marker, such as `managed-by=external-secrets`.
     Marked {
         /// Whether it is the value that the push would write.
@@ -125,7 +127,7 @@ impl Found {
     /// with the tag counts as somebody else's, even if its value is equal.
     pub(crate) fn with_marker(self, marked: bool) -> Self {
         match self {
-            Self::Absent | Self::Unknown => self,
+            Self::Absent | Self::AbsentInUnmarked | Self::Unknown => self,
             _ if marked => Self::Marked { equal: self == Self::Equal },
             _ => Self::Foreign,
         }

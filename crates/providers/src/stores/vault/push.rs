@@ -195,6 +195,7 @@ impl SecretWriter for Client {
                 Found::present(push, wanted.is_ok_and(|wanted| self.reads_alike(fields, &wanted)))
                     .with_marker(current.managed)
             }
+            _ if current.is_foreign() => Found::AbsentInUnmarked,
             _ => Found::Absent,
         })
     }

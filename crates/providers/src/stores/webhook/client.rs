@@ -12,6 +12,7 @@ use crate::contract::{
     PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
     reject_property,
 };
+use crate::json;
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
 use crate::stores::support::is_html;
@@ -169,10 +170,10 @@ impl SecretWriter for Client {
             _ => return Err(response.error("").context("endpoint gave error")),
         };
         let selected = Budget::current().run(self.selection(&body, variables, select::value)).await?;
-        Ok(Found::present(
-            push,
-            push.bytes().is_ok_and(|value| value == *body.content || selected == Ok(value)),
-        ))
+        let is_returned = |value: SecretBytes| {
+            is_same(&value, &body.content) || selected.as_ref().is_ok_and(|it| is_same(&value, it))
+        };
+        Ok(Found::present(push, push.bytes().is_ok_and(is_returned)))
     }
 }
 
@@ -197,6 +198,15 @@ fn location(Destination { remote, secret_key, .. }: &Destination) -> Result<Secr
         (key, "") => Ok(strings(&[("remoteKey", key)])),
         (key, secret_key) => Ok(strings(&[("remoteKey", key), ("secretKey", secret_key)])),
     }
+}
+
+/// Whether the `returned` value is the `pushed` one. An endpoint may print a JSON object in its own format.
+fn is_same(pushed: &SecretBytes, returned: &SecretBytes) -> bool {
+    let object = |value: &SecretBytes| {
+        let text = utf8(value).ok().filter(|it| it.trim_start().starts_with('{'))?;
+        json::canonical(text.trim(), false).map(SecretBytes::from)
+    };
+    pushed == returned || object(pushed).is_some_and(|it| Some(it) == object(returned))
 }
 
 fn strings(entries: &[(&str, &str)]) -> SecretMap {

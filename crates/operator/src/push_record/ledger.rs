@@ -54,7 +54,8 @@ pub(crate) struct Receipt {
     pub(crate) version: Option<String>,
     /// In a store without versions, the keyed fingerprint of the written value, or "" if that could not be read back.
     pub(crate) fingerprint: Option<String>,
-    /// The fingerprint of the value that a read returned after the write, if `fingerprint` is of another form of it.
+    /// The fingerprint of the value that a read returned after the write, if the store cannot compare it or has changed
+    /// its form.
     pub(crate) returned: Option<String>,
     /// What distinguishes the remote secret from a recreated one of the same name, if the store has such an ID.
     pub(crate) identity: Option<String>,

@@ -330,7 +330,10 @@ impl Actor<'_, '_> {
                     .await
                     .is_ok_and(|it| it.content == Content::Equal);
             if reads_back {
-                receipt.returned = returned.filter(|_| is_equal || !receipt.recognized);
+                // A store that recognizes the value as it was sent needs no second proof.
+                let is_other_form = returned != target.next.fingerprint;
+                receipt.returned =
+                    returned.filter(|_| if is_equal { is_other_form } else { !receipt.recognized });
             }
             receipt.recognized = is_unsure && is_equal;
             receipt.version = (is_new && is_equal).then_some(version).or(receipt.version);
@@ -349,11 +352,10 @@ impl Actor<'_, '_> {
         result.map_err(|error| remote.write_failed(entry, error))
     }
 
-    /// The fingerprint of what a read returns for `target`. `None` if that fails, or gives exactly what was sent.
+    /// The fingerprint of what a read returns for `target`. `None` if that fails.
     async fn returned(&self, remote: &Remote, target: &Target) -> Option<String> {
         let value = remote.value(&target.next.entry).await.ok()??;
-        let returned = fingerprint::of(&self.status.all.shared, &self.stores.object.meta.uid, value).await;
-        returned.filter(|it| Some(it) != target.next.fingerprint.as_ref())
+        fingerprint::of(&self.status.all.shared, &self.stores.object.meta.uid, value).await
     }
 
     /// The fingerprint of the value that `target` has just got. `None` if reading it back fails, or somebody else may

@@ -378,6 +378,7 @@ async fn a_store_that_has_returned_the_pushed_value_shows_another_writers_change
     for (store, is_changed, left) in [
         (json!({"unsure": true}), true, "main/k=theirs"),
         (json!({"unsure": true}), false, ""),
+        (json!({"blind": true}), true, "main/k=theirs"),
         (json!({"blind": true}), false, ""),
     ] {
         let test = Pushing::new();

@@ -81,8 +81,8 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) user: Option<String>,
 
-    /// How the operator's connections are protected [default: as the application's, or verify-full; with --server,
-    /// verify-full if the server has TLS]
+    /// How the operator's connections are protected; --server selects verify-full if the server has TLS
+    /// [default: as the application's, or verify-full]
     #[arg(long, value_name = "MODE")]
     pub(crate) tls_mode: Option<TlsMode>,
 
